@@ -13,9 +13,9 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # The files of tests/module that run on every platform. Most others load a library of this machine into the server, to
 # step its clock or to watch its disk.
 MODULE_TESTS=(
-    commands/{acquire,arguments,break,downgrade,guard,info,macquire,next,operators,reenter,release,renew,sessions,sharing,stories}
-    cluster/{slots,topology} failover/{confirmations,replication} hosting/{full_cluster,other_slots,refusals}
-    persistence/{evictions,stored} waiting/{deadlocks,queues}
+    commands/{acquire,arguments,break,busy,downgrade,guard,info,log,macquire,next,reenter,release,renew,sessions,sharing,waiters}
+    access/permissions cluster/{slots,topology} failover/{confirmations,replication} hosting/{full_cluster,other_slots,refusals}
+    persistence/{evictions,stored} stories waiting/{connections,deadlocks,queues}
 )
 # These tests in those files need such a library, too.
 SKIPPED=(evictions::a_stepped_clock_ends_no_lease guard::search::)

@@ -6,5 +6,6 @@
 mod disconnects;
 mod inner_commands;
 mod owners;
+mod permissions;
 mod support;
 mod table;

@@ -2,6 +2,7 @@
 
 mod costs;
 mod databases;
+mod defragmentation;
 mod differential;
 mod directives;
 mod full_cluster;
@@ -15,6 +16,7 @@ mod panics;
 mod plain_replicas;
 mod refusals;
 mod retirement;
+mod settings;
 mod side_effects;
 mod startup_log;
 mod too_old;

@@ -2,6 +2,7 @@
 
 mod bursts;
 mod clocks;
+mod connections;
 mod contention;
 mod deadlocks;
 mod expiry;
