@@ -1,8 +1,11 @@
 """The stop hook and the doctor in a shard where CLUSTER FAILOVER has left a replica behind the old primary."""
 
+import asyncio
+import signal
+
 import pytest
 from groups import Cluster, key_in
-from nodes import Node, Site
+from nodes import BOUND, Node, Site, until
 from sender import Sender
 
 
@@ -75,3 +78,27 @@ async def test_the_hook_does_not_repoint_replicas_that_follow_the_primary(site: 
     hook = await replica.script("stop-hook.sh")
     assert hook.status == 0, hook
     assert "cmdstat_psync" not in await primary.info()
+
+
+@pytest.mark.thorough
+async def test_the_hook_does_not_wait_for_a_chained_replica_that_hangs(site: Site) -> None:
+    """This hook has no program `timeout`, so a request to that replica would never end."""
+    cluster = Cluster(site)
+    await cluster.start()
+    old_primary, _, promoted, left_behind, *_ = cluster.servers
+
+    await fail_over(cluster, promoted)
+    await leave_behind(left_behind, old_primary, needs_full_sync=False)
+
+    async def is_listed_with(*words: str) -> bool:
+        members = (await old_primary.ask("CLUSTER", "NODES")).splitlines()
+        return any(all(word in line for word in (f":{left_behind.port}@", *words)) for line in members)
+
+    old_primary_id = await old_primary.ask("CLUSTER", "MYID")
+    await until("the old primary knows of the chain", lambda: is_listed_with(old_primary_id))
+
+    left_behind.server.process.send_signal(signal.SIGSTOP)
+    await until("the old primary takes the replica for down", lambda: is_listed_with("fail"))
+
+    hook = await asyncio.wait_for(old_primary.script("stop-hook.sh", REDISLOCK_WAIT="3"), BOUND)
+    assert (hook.status, "another replica is missing" in hook.output) == (1, True), hook
