@@ -133,14 +133,15 @@ impl History {
             return Err(Vote::Rejected("the module redislock is not loaded".into()));
         }
 
+        // The scan can take seconds, so the counters must get their time before it.
+        let Activity { rates, wait_times, hold_times, period } = match &stats {
+            Ok(stats) => self.add_sample(stats, window, Instant::now()),
+            Err(_) => Activity::default(),
+        };
+
         let longest_holds = self.hold_scan.advance(server, scan_budget).await?;
         let client_ids = longest_holds.iter().flatten().filter_map(|hold| hold.holder.client);
         let peers = peers::fetch(server, client_ids).await?;
-
-        let Activity { rates, wait_times, hold_times, period } = match &stats {
-            Ok(stats) => self.add_sample(stats, window),
-            Err(_) => Activity::default(),
-        };
 
         Ok(Snapshot {
             stats,
@@ -157,9 +158,11 @@ impl History {
     }
 
     /// Stores the counters, and returns what has happened since the earlier samples.
-    fn add_sample(&mut self, stats: &Stats, window: Window) -> Activity {
-        let now = Instant::now();
-        self.samples.retain(|sample| now - sample.taken_at <= MAX_SAMPLE_AGE);
+    fn add_sample(&mut self, stats: &Stats, window: Window, now: Instant) -> Activity {
+        // The newest sample stays however old it is, because the interval between two polls may be longer.
+        while self.samples.len() > 1 && now - self.samples[0].taken_at > MAX_SAMPLE_AGE {
+            self.samples.pop_front();
+        }
 
         let rates = match self.samples.back() {
             Some(previous) => stats.rates_since(&previous.stats, now - previous.taken_at),
@@ -184,5 +187,40 @@ impl History {
 
         self.samples.push_back(Sample { taken_at: now, stats: stats.clone() });
         activity
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Polls a server that makes two grants a second, at these seconds. Returns what the last poll has found.
+    fn poll_at(seconds: &[u64]) -> Activity {
+        let start = Instant::now();
+        let mut history = History::default();
+        let mut activity = Activity::default();
+
+        for &second in seconds {
+            let stats = Stats::parse(&format!("lock_grants:{}", 2 * second));
+            activity = history.add_sample(&stats, Window::LastMinute, start + Duration::from_secs(second));
+        }
+
+        activity
+    }
+
+    #[test]
+    fn an_interval_of_over_a_minute_has_rates() {
+        let activity = poll_at(&[0, 90, 180]);
+
+        assert_eq!(activity.rates[0], Some(2.0));
+        assert_eq!(activity.period, Some(Duration::from_secs(90)));
+    }
+
+    #[test]
+    fn with_a_short_interval_the_histograms_cover_the_last_minute() {
+        let activity = poll_at(&[0, 25, 50, 75, 100]);
+
+        assert_eq!(activity.rates[0], Some(2.0));
+        assert_eq!(activity.period, Some(Duration::from_secs(50)));
     }
 }
