@@ -1,0 +1,265 @@
+"""The recipes of docs/packages.md for SIGTERM, and for passing a lock to a worker, in each language.
+
+Each program of the folder `workers` takes a server's URL and a mode. The mode `handled` runs the recipe for SIGTERM,
+and `request` and `worker` run the two cells of the page's table. The other modes do what the page warns of.
+"""
+
+import functools
+import re
+import signal
+import subprocess
+import sys
+import textwrap
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from conftest import NODE
+
+from kit.paths import ROOT, TARGET, TOOL
+from kit.server import Server
+
+
+def section(page: str, heading: str) -> str:
+    """The text between this heading and the next one."""
+    text = (ROOT / page).read_text().split(f"# {heading}\n")[1]
+
+    return text.partition("\n##")[0]
+
+
+STOPPING = section("docs/packages.md", "Is my lock released on SIGTERM?")
+RECIPES = dict(re.findall(r"^\*\*([\w. ]+?)\.?\*\*[^\n]*(?:\n[^\n]+)*\n\n```\w+\n(?s:(.*?))```", STOPPING, re.M))
+
+PASSING = section("docs/packages.md", "Passing a lock to a worker")
+CALLS = {row[0]: row[1:] for row in re.findall(r"^\| (\S+) \| `(.*?)`.* \| `(.*?)` \|$", PASSING, re.M)}
+
+KEY = "report"
+# In seconds. Only a program that hangs needs that long.
+TIMEOUT = 120
+
+Command = list[str | Path]
+Programs = Callable[[str], Command]
+
+
+def write_program(library: str, name: str, folder: Path) -> Path:
+    """Writes the page's code into the program that surrounds it."""
+    frame = (Path(__file__).with_name("workers") / f"{name}.in").read_text()
+    code = re.sub(r"([ \t]*)RECIPE\n", lambda line: textwrap.indent(RECIPES[library], line[1]), frame)
+
+    if library in CALLS:
+        request, worker = CALLS[library]
+        code = code.replace("REQUEST", request).replace("WORKER", worker)
+
+    file = folder / name
+    file.write_text(code)
+
+    return file
+
+
+def python(folder: Path) -> Command:
+    return [sys.executable, write_program("Python", "worker.py", folder)]
+
+
+def python_with_asyncio(folder: Path) -> Command:
+    return [sys.executable, write_program("Python with asyncio", "async_worker.py", folder)]
+
+
+def node(folder: Path) -> Command:
+    # The package and the libraries that it works with are installed in different folders.
+    inner = folder / "program"
+    inner.mkdir()
+    (inner / "node_modules").symlink_to(NODE / "node_modules")
+    (folder / "node_modules").symlink_to(NODE.parent / "node_modules")
+
+    return ["node", write_program("Node.js", "worker.mjs", inner)]
+
+
+def java(folder: Path) -> Command:
+    classpath = subprocess.check_output([ROOT / "clients/java/build.sh"], text=True).strip()
+    source = write_program("Java", "Worker.java", folder)
+    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", classpath, source], check=True)
+
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{folder}:{classpath}", "Worker"]
+
+
+def go(folder: Path) -> Command:
+    # With the flags of the library's own tests, Go compiles no dependency again.
+    build = '. ./versions.sh && with_newest go build -race -o "$0" "$1"'
+    source = write_program("Go", "worker.go", folder)
+    subprocess.run(["bash", "-c", build, folder / "worker", source], cwd=ROOT / "clients/go/redislock", check=True)
+
+    return [folder / "worker"]
+
+
+def rust(_: Path) -> Command:
+    example = (ROOT / "clients/rust/examples/worker.rs").read_text()
+    assert textwrap.indent(RECIPES["Rust"], "    ") in example
+    assert all(f"let {call};" in example for call in CALLS["Rust"])
+
+    return [TARGET / "debug/examples/worker"]
+
+
+def php(folder: Path) -> Command:
+    autoload = ROOT / "clients/php/tests/autoload.php"
+
+    return ["php", "-d", f"auto_prepend_file={autoload}", write_program("PHP", "worker.php", folder)]
+
+
+BUILDERS: dict[str, Callable[[Path], Command]] = {
+    "Python": python,
+    "Python with asyncio": python_with_asyncio,
+    "Node.js": node,
+    "Java": java,
+    "Go": go,
+    "Rust": rust,
+    "PHP": php,
+}
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory: pytest.TempPathFactory) -> Programs:
+    """Builds a library's program once, when the first test needs it."""
+    return functools.cache(lambda library: BUILDERS[library](tmp_path_factory.mktemp("worker")))
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    with Server() as server:
+        yield server
+
+
+@contextmanager
+def running(*command: str | Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
+    """Yields a process and the first line that it prints. That is empty if it has ended without one."""
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout
+            yield process, process.stdout.readline().strip()
+        finally:
+            process.kill()
+
+
+def finish(process: subprocess.Popen[str]) -> int:
+    """Closes the input of a process, and returns its exit status."""
+    process.communicate(timeout=TIMEOUT)
+
+    return process.returncode
+
+
+def is_held(server: Server) -> bool:
+    return server.call("LOCK.INFO", KEY) is not None
+
+
+def terminate_holder(server: Server, *command: str | Path) -> int:
+    """Sends SIGTERM to a program while it works under the lock, and returns its exit status."""
+    with running(*command) as (process, line):
+        assert line == "working"
+        assert is_held(server)
+
+        process.terminate()
+        status = finish(process)
+
+    # A lease that has merely expired must not pass for a release.
+    assert is_held(server) or server.info()["lock_releases"] == "1"
+
+    return status
+
+
+def test_each_library_has_its_recipes() -> None:
+    assert RECIPES.keys() == BUILDERS.keys()
+    assert CALLS.keys() == BUILDERS.keys() - {"Python", "Python with asyncio"}
+
+
+@pytest.mark.parametrize("library", BUILDERS)
+def test_sigterm_without_a_handler_leaves_the_lock_held(library: str, programs: Programs, server: Server) -> None:
+    status = terminate_holder(server, *programs(library), server.url, "unhandled")
+
+    # The JVM catches the signal, to run its shutdown hooks.
+    assert status == (143 if library == "Java" else -signal.SIGTERM)
+    assert is_held(server)
+
+
+@pytest.mark.parametrize("library", BUILDERS)
+def test_sigterm_with_the_recipe_releases_the_lock(library: str, programs: Programs, server: Server) -> None:
+    status = terminate_holder(server, *programs(library), server.url, "handled")
+
+    # The asyncio program does not catch its CancelledError.
+    assert status == {"Python": 143, "Python with asyncio": 1, "Java": 143}.get(library, 0)
+    assert not is_held(server)
+
+
+@pytest.mark.parametrize("library", ["Node.js", "PHP"])
+def test_an_exit_in_the_handler_leaves_the_lock_held(library: str, programs: Programs, server: Server) -> None:
+    assert terminate_holder(server, *programs(library), server.url, "exit") == 143
+    assert is_held(server)
+
+
+@pytest.mark.parametrize(("mode", "stays_held"), [("abandoned", True), ("joined", False)])
+def test_a_daemon_thread_releases_only_if_it_is_joined(
+    mode: str, stays_held: bool, programs: Programs, server: Server
+) -> None:
+    assert terminate_holder(server, *programs("Python"), server.url, mode) == 143
+    assert is_held(server) == stays_held
+
+
+def test_exec_releases_the_lock_after_sigterm(server: Server) -> None:
+    job = ["sh", "-c", "echo working; exec sleep 600"]
+    status = terminate_holder(server, TOOL, "--node", server.url, "exec", "--key", KEY, "--", *job)
+
+    assert status != 0
+    assert not is_held(server)
+
+
+@pytest.mark.parametrize("library", CALLS)
+def test_a_request_passes_its_lock_to_a_worker(library: str, programs: Programs, server: Server) -> None:
+    program = [*programs(library), server.url]
+
+    with running(*program, "request") as (request, owner):
+        assert finish(request) == 0
+
+    assert is_held(server)
+    token = str(server.call("LOCK.FENCE", KEY, owner, 0))
+
+    with running(*program, "worker", owner) as (worker, line):
+        assert line == token
+
+        # The queue delivers the job twice.
+        with running(*program, "worker", owner) as (_, line):
+            assert line == token
+
+        assert is_held(server)
+        assert finish(worker) == 0
+
+    assert not is_held(server)
+
+
+@pytest.mark.parametrize("library", CALLS)
+def test_a_late_worker_does_not_get_the_lock(library: str, programs: Programs, server: Server) -> None:
+    server.call("LOCK.ACQUIRE", KEY, "request", 1)
+    token = server.call("LOCK.ACQUIRE", KEY, "rival", 600_000, "WAIT", 60_000)
+
+    with running(*programs(library), server.url, "worker", "request") as (worker, line):
+        assert line == ""
+        assert finish(worker) == 1
+
+    assert server.call("LOCK.FENCE", KEY, "rival", 0) == token
+
+
+def test_a_python_request_passes_its_lock_to_a_worker(server: Server) -> None:
+    example = section("clients/python/README.md", "Acquire here, release there").split("```")[1]
+    request, worker = example.removeprefix("python").replace("Redis()", f"Redis(port={server.port})").split("\n#")
+    setup = request.partition("\nlock = ")[0]
+
+    with running(sys.executable, "-c", f"{request}print(token)") as (process, token):
+        assert finish(process) == 0
+
+    assert server.call("EXISTS", "export:7") == 1
+
+    command = [sys.executable, "-c", f"{setup}\ntoken = {token!r}\n#{worker}"]
+    assert subprocess.check_output(command, text=True, timeout=TIMEOUT) == "exporting\n"
+    assert server.call("EXISTS", "export:7") == 0
+
+    late = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    assert "LockNotOwnedError" in late.stderr
+    assert late.stdout == ""
