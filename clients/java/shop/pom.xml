@@ -9,7 +9,7 @@
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <boot.version>4.2.1</boot.version>
-    <shedlock.version>7.12.0</shedlock.version>
+    <shedlock.version>7.10.1</shedlock.version>
     <redisson.version>4.8.0</redisson.version>
   </properties>
   <profiles>
