@@ -14,7 +14,7 @@ mypy --strict tests/kit tests/clients
 mypy --strict tests/operations
 mypy --strict tests/sentinel
 mypy scripts packaging
-mypy --ignore-missing-imports benches/peers/run.py
+mypy --ignore-missing-imports benches/peers/run.py benches/peers/locks_asyncio.py
 mypy --strict benches/events
 mypy --strict tests/released
 mypy --strict tests/systemd

@@ -26,7 +26,7 @@ NODE_PACKAGES = PACKAGES / "node"
 CROWD = 50
 REPLICAS = "replicas 2 quarantine-time 60000"
 KEYS = itertools.count()
-RANDOM_OWNER = "0123456789abcdef" * 2
+OWNER = OWNER_PREFIX + "0123456789abcdef" * 2
 
 # The figures of each contestant, by its name. Times are microseconds.
 Column = dict[str, dict[str, float]]
@@ -48,7 +48,7 @@ class Way:
         return connection
 
     def request(self) -> list[object]:
-        return ["LOCK.REENTER", next(KEYS), OWNER_PREFIX + RANDOM_OWNER, self.ttl, "HOLD", 1]
+        return ["LOCK.REENTER", next(KEYS), OWNER, self.ttl, "HOLD", 1]
 
     def grant(self, connections: list[Any]) -> None:
         """One grant on each connection, all at once."""
@@ -74,7 +74,7 @@ class SetWay(Way):
     """Grants by SET NX."""
 
     def request(self) -> list[object]:
-        return ["SET", next(KEYS), RANDOM_OWNER, "NX", "PX", self.ttl]
+        return ["SET", next(KEYS), OWNER, "NX", "PX", self.ttl]
 
 
 @dataclass

@@ -6,9 +6,9 @@ Command = tuple[object, ...]
 
 KEY = "<key>"
 TTL = 600_000
-# Other libraries use a random owner. Ours put the host, the process and the program before it: 58 bytes in all.
-SHORT_OWNER = "0123456789abcdef" * 2
-LIBRARY_OWNER = f"web-7d9f8c6b5-x2k4p/1/app/{SHORT_OWNER}"
+# An owner of our client libraries: the host, the process, the program and a random part, 58 bytes in all.
+# All locks get it, because a longer owner costs memory and time.
+OWNER = "web-7d9f8c6b5-x2k4p/1/app/" + "0123456789abcdef" * 2
 # The key from which the Lua locks draw their fencing tokens.
 COUNTER = "tokens"
 
@@ -51,24 +51,32 @@ def evalsha(script: str, keys: list[str], *arguments: object) -> Command:
     return ("EVALSHA", hashlib.sha1(script.encode()).hexdigest(), len(keys), *keys, *arguments)
 
 
+def for_many_keys(command: Command, count: int) -> Command:
+    """A script that runs the command for so many further keys. That is much quicker than sending each command."""
+    name, _, *arguments = command
+    script = "for number = 1, ARGV[1] do redis.call(ARGV[2], 'held:' .. number, unpack(ARGV, 3)) end"
+
+    return ("EVAL", script, 0, count, name, *arguments)
+
+
 def at_key(command: Command, number: int) -> Command:
     """The command for one key, whose name has 16 bytes."""
     return tuple(f"{number:016}" if word == KEY else word for word in command)
 
 
 # What the client libraries send: docs/clients.md.
-LIBRARY_ACQUIRE = ("LOCK.REENTER", KEY, LIBRARY_OWNER, TTL, "HOLD", 1)
-LIBRARY_RENEW = ("LOCK.RENEW", KEY, LIBRARY_OWNER, TTL, "GT")
-LIBRARY_RELEASE = ("LOCK.RELEASE", KEY, LIBRARY_OWNER, "ALL")
+LIBRARY_ACQUIRE = ("LOCK.REENTER", KEY, OWNER, TTL, "HOLD", 1)
+LIBRARY_RENEW = ("LOCK.RENEW", KEY, OWNER, TTL, "GT")
+LIBRARY_RELEASE = ("LOCK.RELEASE", KEY, OWNER, "ALL")
 
-BARE_ACQUIRE = ("LOCK.ACQUIRE", KEY, SHORT_OWNER, TTL)
-ANOTHER_ACQUIRES = ("LOCK.ACQUIRE", KEY, SHORT_OWNER[::-1], TTL)
-BARE_RELEASE = ("LOCK.RELEASE", KEY, SHORT_OWNER)
+BARE_ACQUIRE = ("LOCK.ACQUIRE", KEY, OWNER, TTL)
+ANOTHER_ACQUIRES = ("LOCK.ACQUIRE", KEY, OWNER[::-1], TTL)
+BARE_RELEASE = ("LOCK.RELEASE", KEY, OWNER)
 
-SET_NX = ("SET", KEY, SHORT_OWNER, "NX", "PX", TTL)
-DELEX = ("DELEX", KEY, "IFEQ", SHORT_OWNER)
-LUA_RENEW = evalsha(COMPARE_AND_EXPIRE, [KEY], SHORT_OWNER, TTL)
-LUA_RELEASE = evalsha(COMPARE_AND_DELETE, [KEY], SHORT_OWNER)
-LUA_TOKEN_ACQUIRE = evalsha(ACQUIRE_WITH_TOKEN, [KEY, COUNTER], SHORT_OWNER, TTL)
-LUA_REENTRANT_ACQUIRE = evalsha(ACQUIRE_REENTRANT, [KEY, COUNTER], SHORT_OWNER, TTL)
-LUA_REENTRANT_RELEASE = evalsha(RELEASE_REENTRANT, [KEY], SHORT_OWNER)
+SET_NX = ("SET", KEY, OWNER, "NX", "PX", TTL)
+DELEX = ("DELEX", KEY, "IFEQ", OWNER)
+LUA_RENEW = evalsha(COMPARE_AND_EXPIRE, [KEY], OWNER, TTL)
+LUA_RELEASE = evalsha(COMPARE_AND_DELETE, [KEY], OWNER)
+LUA_TOKEN_ACQUIRE = evalsha(ACQUIRE_WITH_TOKEN, [KEY, COUNTER], OWNER, TTL)
+LUA_REENTRANT_ACQUIRE = evalsha(ACQUIRE_REENTRANT, [KEY, COUNTER], OWNER, TTL)
+LUA_REENTRANT_RELEASE = evalsha(RELEASE_REENTRANT, [KEY], OWNER)

@@ -9,7 +9,7 @@
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Python needs it.
 
-Java, Go and PHP have only `alone` and `hot`. The workers of PHP are processes.
+Java, Go, PHP and asyncio have only `alone` and `hot`. The workers of PHP are processes.
 
 The first answer says that it is ready. The lines that it reads say how many measurements are wanted, and after how
 many seconds it is enough. Times are microseconds, leases milliseconds.
@@ -29,11 +29,11 @@ from servers import NODE, PACKAGES, Server, StartServer
 
 HERE = Path(__file__).resolve().parent
 LARAVEL_CASES = {"short": "a lock of 10 s", "long": "a lock of 60 s", "job": "a unique job"}
-PYTHON_CLIENTS = {"constructor": "`Redis(host, port)`", "url": "`Redis.from_url(url)`"}
 PROGRAMS: dict[str, list[str | Path]] = {
     "rust": [PACKAGES / "peers"],
     "python": [sys.executable, HERE / "locks.py"],
-    **{f"python-{case}": ["env", f"CLIENT={case}", sys.executable, HERE / "locks.py"] for case in PYTHON_CLIENTS},
+    "python-url": ["env", "FROM_URL=1", sys.executable, HERE / "locks.py"],
+    "python-asyncio": [sys.executable, HERE / "locks_asyncio.py"],
     "node": ["env", "--chdir", NODE, "node", "--input-type=module", "--eval", (HERE / "locks.mjs").read_text()],
     "go": [PACKAGES / "go/locks"],
     "java": [PACKAGES / "java/locks"],

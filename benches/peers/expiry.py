@@ -7,7 +7,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from commands import KEY, SHORT_OWNER, Command, at_key
+from commands import KEY, OWNER, Command, at_key
 from cores import CORES, SERVER_CORES, on
 from effort import SMOKE, repeats
 from figures import Table
@@ -28,9 +28,9 @@ class Case(NamedTuple):
     options: tuple[str, ...] = ()
 
 
-ACQUIRE = ("LOCK.ACQUIRE", KEY, SHORT_OWNER, TTL_MS)
+ACQUIRE = ("LOCK.ACQUIRE", KEY, OWNER, TTL_MS)
 CASES = {
-    "SET": Case(None, ("SET", KEY, SHORT_OWNER, "PX", TTL_MS)),
+    "SET": Case(None, ("SET", KEY, OWNER, "PX", TTL_MS)),
     "redislock": Case(MODULE, ACQUIRE),
     "without log": Case(MODULE, ACQUIRE, ("--lock.log-max-len", "0")),
 }

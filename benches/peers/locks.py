@@ -10,7 +10,9 @@ import sys
 import threading
 import time
 import urllib.parse
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from http.client import HTTPConnection
 from typing import Any
 
@@ -27,53 +29,50 @@ STEP = 0.002
 # For how long a hot key is held.
 HOT_WORK = 0.001
 
+# A worker calls this for each `with`, as an application makes a new lock each time.
+NewLock = Callable[[], AbstractContextManager[Any]]
+# This is called once for each worker, which may need a connection of its own.
+NewWorker = Callable[[], NewLock]
 
-def client_of(url):
-    """CLIENT names a client with its default settings. The usual one has no limits on connections or on waiting."""
+
+def client_of(url: str, client_class: Any) -> Any:
+    """A client with its default settings, which differ if it is made from a URL."""
+    if os.environ.get("FROM_URL"):
+        return client_class.from_url(url)
+
+    address = urllib.parse.urlsplit(url)
+    return client_class(host=address.hostname, port=address.port)
+
+
+def redislock_of(url: str, lease: int, session: bool = False) -> NewWorker:
+    """The lock of the README, which is renewed in the background."""
+    import redislock
+
+    client = client_of(url, redislock.Redis)
+    return lambda: partial(client.lock, KEY, ttl=lease, session=session)
+
+
+def redis_py_of(url: str, lease: int) -> NewWorker:
     import redis
 
-    match os.environ.get("CLIENT"):
-        case "constructor":
-            address = urllib.parse.urlsplit(url)
-            return redis.Redis(address.hostname, address.port)
-        case "url":
-            return redis.Redis.from_url(url)
-
-    return redis.Redis.from_url(url, max_connections=20_000, socket_timeout=None)
+    client = client_of(url, redis.Redis)
+    return lambda: partial(client.lock, KEY, timeout=lease)
 
 
-def redislock_of(url, lease):
-    import redislock
-
-    client = client_of(url)
-    return lambda: redislock.Lock(client, KEY, timeout=lease)
-
-
-def redislock_session_of(url: str, lease: int) -> Callable[[], Any]:
-    import redislock
-
-    client = client_of(url)
-    return lambda: redislock.Lock(client, KEY, timeout=lease, session=True)
-
-
-def redis_py_of(url, lease):
-    client = client_of(url)
-    return lambda: client.lock(KEY, timeout=lease)
-
-
-def python_redis_lock_of(url, lease):
+def python_redis_lock_of(url: str, lease: int) -> NewWorker:
+    import redis
     import redis_lock
 
-    client = client_of(url)
-    return lambda: redis_lock.Lock(client, KEY, expire=lease)
+    client = client_of(url, redis.Redis)
+    return lambda: partial(redis_lock.Lock, client, KEY, expire=lease)
 
 
-def postgres_of(url, lease):
-    return lambda: Postgres(url)
+def postgres_of(url: str, lease: int) -> NewWorker:
+    return lambda: Postgres(url).lock
 
 
-def etcd_of(url, lease):
-    return lambda: Etcd(urllib.parse.urlsplit(url).netloc, lease)
+def etcd_of(url: str, lease: int) -> NewWorker:
+    return lambda: Etcd(urllib.parse.urlsplit(url).netloc, lease).lock
 
 
 class Postgres:
@@ -84,10 +83,10 @@ class Postgres:
 
         self.connection = psycopg.connect(url, autocommit=True)
 
-    def acquire(self):
+    @contextmanager
+    def lock(self) -> Iterator[None]:
         self.connection.execute("SELECT pg_advisory_lock(42)")
-
-    def release(self):
+        yield
         self.connection.execute("SELECT pg_advisory_unlock(42)")
 
 
@@ -114,17 +113,17 @@ class Etcd:
             raise RuntimeError(text.decode())
         return json.loads(text)
 
-    def acquire(self):
+    @contextmanager
+    def lock(self) -> Iterator[None]:
         # The name is any bytes, in Base64.
-        self.key = self.ask("lock/lock", name="Y29udGVzdGVk", lease=self.lease)["key"]
+        key = self.ask("lock/lock", name="Y29udGVzdGVk", lease=self.lease)["key"]
+        yield
+        self.ask("lock/unlock", key=key)
 
-    def release(self):
-        self.ask("lock/unlock", key=self.key)
 
-
-CONTESTANTS = {
+CONTESTANTS: dict[str, Callable[[str, int], NewWorker]] = {
     "redislock": redislock_of,
-    "redislock-session": redislock_session_of,
+    "redislock-session": partial(redislock_of, session=True),
     "redis-py": redis_py_of,
     "python-redis-lock": python_redis_lock_of,
     "PostgreSQL": postgres_of,
@@ -136,27 +135,31 @@ def say(answer):
     print(json.dumps(answer), flush=True)
 
 
-def alone(make):
-    lock = make()
+def alone(make: NewWorker) -> None:
+    new_lock = make()
     say([])
+
     for order in sys.stdin:
         count, seconds = map(float, order.split())
-        began, pairs = time.perf_counter(), []
-        while len(pairs) < count and time.perf_counter() - began < seconds:
-            start = time.perf_counter()
-            lock.acquire()
-            lock.release()
+        end = time.perf_counter() + seconds
+        pairs: list[float] = []
+
+        while len(pairs) < count and (start := time.perf_counter()) < end:
+            with new_lock():
+                pass
             pairs.append((time.perf_counter() - start) * 1e6)
+
         say(pairs)
 
 
-def take(make):
-    lock = make()
+def take(make: NewWorker) -> None:
+    new_lock = make()
     say([])
     sys.stdin.readline()
-    lock.acquire()
-    say([])
-    sys.stdin.readline()
+
+    with new_lock():
+        say([])
+        sys.stdin.readline()
 
 
 class Line:
@@ -166,13 +169,13 @@ class Line:
         self.changed = threading.Condition()
         self.runs = threading.Event()
         # The requests that wait, in the order in which they were made.
-        self.waiting = {}
+        self.waiting: dict[int, None] = {}
         self.requests = self.grants = 0
-        self.released = None
+        self.released: float | None = None
         # How long each hand-off took, and which part of the queue was passed over.
-        self.hand_offs = []
+        self.hand_offs: list[list[float]] = []
 
-    def turns(self, lock):
+    def turns(self, new_lock):
         """One of them: it asks, works, gives back, and comes again when somebody else has the lock."""
         while True:
             with self.changed:
@@ -180,21 +183,20 @@ class Line:
                 request = self.requests
                 self.waiting[request] = None
                 self.changed.notify_all()
-            lock.acquire()
 
-            hand_off = 0.0 if self.released is None else time.perf_counter() - self.released
-            with self.changed:
-                if self.released is not None:
-                    self.hand_offs.append([hand_off * 1e6, self.passed_over(request)])
-                del self.waiting[request]
-                self.grants += 1
-                mine = self.grants
-                self.changed.notify_all()
+            with new_lock():
+                hand_off = 0.0 if self.released is None else time.perf_counter() - self.released
+                with self.changed:
+                    if self.released is not None:
+                        self.hand_offs.append([hand_off * 1e6, self.passed_over(request)])
+                    del self.waiting[request]
+                    self.grants += 1
+                    mine = self.grants
+                    self.changed.notify_all()
 
-            time.sleep(WORK)
-            self.runs.wait()
-            self.released = time.perf_counter()
-            lock.release()
+                time.sleep(WORK)
+                self.runs.wait()
+                self.released = time.perf_counter()
 
             with self.changed:
                 self.changed.wait_for(lambda mine=mine: self.grants > mine)
@@ -204,12 +206,13 @@ class Line:
         return sum(other < request for other in self.waiting) / len(self.waiting)
 
 
-def line(make: Callable[[], Any], waiters: int) -> None:
+def line(make: NewWorker, waiters: int) -> None:
     crowd = Line()
     for number in range(waiters + 1):
         threading.Thread(target=crowd.turns, args=[make()], daemon=True).start()
         with crowd.changed:
-            crowd.changed.wait_for(lambda number=number: crowd.grants == 1 and crowd.requests > number)
+            while crowd.grants != 1 or crowd.requests <= number:
+                crowd.changed.wait()
         # Each comes on a connection of its own, and they are to arrive in the order in which they ask.
         if number % (1 + waiters // 500) == 0:
             time.sleep(STEP)
@@ -229,22 +232,20 @@ def line(make: Callable[[], Any], waiters: int) -> None:
         say(crowd.hand_offs)
 
 
-def hot(make: Callable[[], Any], workers: int) -> None:
-    locks = [make() for _ in range(workers)]
+def hot(make: NewWorker, workers: int) -> None:
+    factories = [make() for _ in range(workers)]
     say([])
     _, seconds = map(float, sys.stdin.readline().split())
     end = time.perf_counter() + seconds
     waits: list[float] = []
 
-    def work(lock: Any) -> None:
+    def work(new_lock: NewLock) -> None:
         while (start := time.perf_counter()) < end:
-            lock.acquire()
-            waits.append((min(time.perf_counter(), end) - start) * 1e6)
+            with new_lock():
+                waits.append((min(time.perf_counter(), end) - start) * 1e6)
+                time.sleep(HOT_WORK)
 
-            time.sleep(HOT_WORK)
-            lock.release()
-
-    threads = [threading.Thread(target=work, args=[lock]) for lock in locks]
+    threads = [threading.Thread(target=work, args=[new_lock]) for new_lock in factories]
     for thread in threads:
         thread.start()
     for thread in threads:

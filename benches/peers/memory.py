@@ -59,7 +59,7 @@ def used(connection: Connection) -> int:
 
 def wait(number: int) -> Command:
     """A request for the lock `busy`, by an owner as long as those of the client libraries."""
-    owner = f"{number:0{len(commands.LIBRARY_OWNER)}}"
+    owner = f"{number:0{len(commands.OWNER)}}"
     return ("LOCK.REENTER", "busy", owner, commands.TTL, "WAIT", commands.TTL, "HOLD", 1)
 
 

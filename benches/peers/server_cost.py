@@ -21,7 +21,7 @@ from typing import NamedTuple
 import commands
 from commands import KEY, Command, at_key
 from cores import CLIENT_CORES, CORES, SERVER_CORES, on
-from effort import repeats
+from effort import SMOKE, repeats
 from figures import Column, Table, print_table
 from sampling import in_turns, median_ratio, relative_error, typical
 
@@ -33,6 +33,9 @@ from kit.server import Server
 # So the servers are started anew for each round.
 TIMED_ROUNDS = repeats(20)
 COUNTED_ROUNDS = repeats(3)
+# Filling the servers takes most of the time of such a round.
+CROWDED_ROUNDS = repeats(8)
+MANY_LOCKS = 10_000 if SMOKE else 1_000_000
 # How often each load runs in a round. A turn takes milliseconds, so that all loads meet the same speed of the machine.
 TURNS = 7
 # Without other keys, the server would grow and shrink its hash tables all the time.
@@ -65,6 +68,8 @@ class Comparison(NamedTuple):
     pipeline: int = 100
     options: tuple[str, ...] = ()
     is_refused: bool = False
+    # How many other locks are held. On a server without the module, they are strings.
+    held_locks: int = 1
 
 
 LOCKS = {
@@ -102,6 +107,7 @@ COMPARISONS = {
     "EXPIRE": Comparison(other_application(("EXPIRE", KEY, 9_000)), keys=3_000),
     "SET EX, not pipelined": Comparison(other_application(SET_EX), keys=200, pipeline=1),
 }
+BESIDE_MANY_LOCKS = {title: COMPARISONS[title]._replace(held_locks=MANY_LOCKS) for title in ["SET EX", "EXPIRE"]}
 
 
 class Meter:
@@ -119,11 +125,16 @@ class Meter:
         setup += [("SET", f"other:{number}", "value", "EX", 9_000) for number in range(OTHER_KEYS)]
 
         # The module watches other applications' commands only once a lock exists.
-        setup.append(at_key(commands.BARE_ACQUIRE if self.has_module else commands.SET_NX, -1))
+        acquire = commands.BARE_ACQUIRE if self.has_module else commands.SET_NX
+        setup.append(commands.for_many_keys(acquire, comparison.held_locks))
+
         if load.setup:
             setup += [at_key(load.setup, number) for number in range(comparison.keys)]
 
         self.send([b"".join(encode(*command) for command in setup)], len(setup))
+
+        if self.connection.call("DBSIZE") <= OTHER_KEYS + comparison.held_locks:
+            raise RuntimeError("keys are missing before the measurement")
 
     def send(self, pipelines: list[bytes], size: int) -> list[object]:
         replies = []
@@ -255,9 +266,13 @@ def counts(rounds: list[Round]) -> Column:
     return {name: {"instructions": round(count), "ratio": round(count / first, 3)} for name, count in means.items()}
 
 
-def processor_time(comparisons: dict[str, Comparison] = COMPARISONS) -> Table:
-    played = play_rounds(comparisons, TIMED_ROUNDS, counts_instructions=False)
+def processor_time(comparisons: dict[str, Comparison] = COMPARISONS, round_count: int = TIMED_ROUNDS) -> Table:
+    played = play_rounds(comparisons, round_count, counts_instructions=False)
     return {title: times(rounds) for title, rounds in played.items()}
+
+
+def beside_many_locks() -> Table:
+    return processor_time(BESIDE_MANY_LOCKS, CROWDED_ROUNDS)
 
 
 def instructions(comparisons: dict[str, Comparison] = COMPARISONS) -> Table:

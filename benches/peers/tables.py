@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import server_cost
-from contestants import LARAVEL_CASES, PYTHON_CLIENTS, Contestant
+from contestants import LARAVEL_CASES, Contestant
 from cores import CORES, on
 from effort import SMOKE, repeats
 from expiry import expiry
@@ -25,6 +25,7 @@ from kit.paths import MODULE, ROOT
 # Keep redislock first in each list. The page divides the time of each library by the time of the first one.
 LIBRARIES = {
     "python": ["redislock", "redis-py", "python-redis-lock"],
+    "python-asyncio": ["redislock", "redis-py"],
     "node": ["redislock", "redis-semaphore", "node-redlock"],
     "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
     "go": ["redislock", "bsm/redislock", "redsync", "rueidislock"],
@@ -58,6 +59,11 @@ def on_redis(language: str, names: list[str], start: StartRedis = redis_server, 
     return [contestant(name) for name in names]
 
 
+def runtime_of(language: str) -> str:
+    """What run.sh must bring for a key of LIBRARIES."""
+    return language.removesuffix("-asyncio")
+
+
 def queues(contestants: list[Contestant], sizes: list[int]) -> Table:
     """Hand-offs, with one column for each number of waiters."""
     return {
@@ -82,17 +88,17 @@ def uncontended(language: str, start: StartRedis = redis_server) -> Table:
     return columns
 
 
-def python_clients() -> Table:
-    return {head: alone(on_redis(f"python-{case}", ["redis-py", "redislock"])) for case, head in PYTHON_CLIENTS.items()}
+def python_from_url() -> Table:
+    return {"free": alone(on_redis("python-url", ["redis-py", "redislock"]))}
 
 
 def laravel() -> Table:
     return {head: alone(on_redis(f"php-{case}", LIBRARIES["php"])) for case, head in LARAVEL_CASES.items()}
 
 
-def contended_lock(language: str) -> Table:
+def contended_lock(language: str, names: list[str]) -> Table:
     workers = CONTENDING_PHP_PROCESSES if language == "php" else CONTENDING_WORKERS
-    contestants = on_redis(language, LIBRARIES[language], distant_redis_server)
+    contestants = on_redis(language, names, distant_redis_server)
 
     return {"contended": {each.name: contended(each, workers) for each in contestants}}
 
@@ -161,14 +167,19 @@ def output_of(*command: str | Path) -> str:
 TABLES = {
     "server": Measurement(server_cost.processor_time, []),
     "instructions": Measurement(server_cost.instructions, []),
+    "many-locks": Measurement(server_cost.beside_many_locks, []),
     "memory": Measurement(memory, []),
     "expiry": Measurement(expiry, []),
     "redlock": Measurement(redlock, ["rust", "node", "delay"]),
-    **{name: Measurement(partial(uncontended, name), [name]) for name in LIBRARIES},
+    **{name: Measurement(partial(uncontended, name), [runtime_of(name)]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),
-    "python-clients": Measurement(python_clients, ["python"]),
+    "python-url": Measurement(python_from_url, ["python"]),
     "laravel": Measurement(laravel, ["php"]),
-    **{f"{name}-contended": Measurement(partial(contended_lock, name), [name, "delay"]) for name in LIBRARIES},
+    "commands-contended": Measurement(partial(contended_lock, "rust", ["LOCK"]), ["rust", "delay"]),
+    **{
+        f"{name}-contended": Measurement(partial(contended_lock, name, libraries), [runtime_of(name), "delay"])
+        for name, libraries in LIBRARIES.items()
+    },
     "failovers": Measurement(partial(failover, "overlaps.py", "--all", str(repeats(3))), ["java"]),
     "price": Measurement(partial(failover, "price.py", str(repeats(15))), ["node", "debian"]),
     "killed": Measurement(killed, ["python", "debian"]),

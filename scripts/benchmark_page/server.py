@@ -59,6 +59,10 @@ def other_applications(results: Results) -> str:
         [label, time_cell(times[title], "with", "time"), f"×{factor(counts[title]['with']['ratio'])}"]
         for title, label in OTHER_COMMANDS.items()
     ]
+    rows += [
+        [f"{OTHER_COMMANDS[title]}, beside a million locks", time_cell(column, "with", "time"), ""]
+        for title, column in results["many-locks"].items()
+    ]
 
     return table(["command", "processor time", "instructions"], rows)
 

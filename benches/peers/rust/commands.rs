@@ -18,7 +18,8 @@ const LIST: &str = "passed on";
 /// For how many microseconds one who asks again and again pauses.
 const PAUSES: Range<u64> = 25_000..75_000;
 
-/// The client libraries put the host, the process and the program before the random part of an owner.
+/// The client libraries put the host, the process and the program before the random part of an owner. All ways
+/// get such an owner, so that they send as many bytes.
 const OWNER_PREFIX: &str = "web-7d9f8c6b5-x2k4p/1/app/";
 
 // Each script is hashed only once, as a library would do it.
@@ -70,14 +71,13 @@ impl Commands {
             "publish" => Some(self.client.get_async_pubsub().await.expect("a connection")),
             _ => None,
         };
-        let prefix = if self.name == "LOCK" { OWNER_PREFIX } else { "" };
 
         Owner {
             way: self.name.clone(),
             own,
             shared: self.shared.clone(),
             news,
-            name: format!("{prefix}{:032x}", rand::random::<u128>()),
+            name: format!("{OWNER_PREFIX}{:032x}", rand::random::<u128>()),
             lease: self.lease.as_millis().to_string(),
         }
     }
