@@ -37,6 +37,12 @@ async def leave_behind(replica: Node, old_primary: Node, *, needs_full_sync: boo
         await old_primary.ask("CONFIG", "SET", "lock.replicas", 2)
 
 
+async def lists(observer: Node, member: Node, word: str) -> bool:
+    """Whether the member's line in the observer's CLUSTER NODES has this word."""
+    lines = (await observer.ask("CLUSTER", "NODES")).splitlines()
+    return any(f":{member.port}@" in line and word in line for line in lines)
+
+
 @pytest.mark.parametrize(
     ("stopped", "needs_full_sync"),
     [
@@ -90,15 +96,28 @@ async def test_the_hook_does_not_wait_for_a_chained_replica_that_hangs(site: Sit
     await fail_over(cluster, promoted)
     await leave_behind(left_behind, old_primary, needs_full_sync=False)
 
-    async def is_listed_with(*words: str) -> bool:
-        members = (await old_primary.ask("CLUSTER", "NODES")).splitlines()
-        return any(all(word in line for word in (f":{left_behind.port}@", *words)) for line in members)
-
     old_primary_id = await old_primary.ask("CLUSTER", "MYID")
-    await until("the old primary knows of the chain", lambda: is_listed_with(old_primary_id))
+    await until("the old primary knows of the chain", lambda: lists(old_primary, left_behind, old_primary_id))
 
     left_behind.server.process.send_signal(signal.SIGSTOP)
-    await until("the old primary takes the replica for down", lambda: is_listed_with("fail"))
+    await until("the old primary takes the replica for down", lambda: lists(old_primary, left_behind, "fail"))
 
     hook = await asyncio.wait_for(old_primary.script("stop-hook.sh", REDISLOCK_WAIT="3"), BOUND)
     assert (hook.status, "another replica is missing" in hook.output) == (1, True), hook
+
+
+@pytest.mark.thorough
+async def test_the_hook_repoints_a_chained_replica_that_may_not_fail_over(site: Site) -> None:
+    """Its flag `nofailover` must not pass for `fail`."""
+    cluster = Cluster(site)
+    await cluster.start()
+    old_primary, _, promoted, left_behind, *_ = cluster.servers
+
+    await fail_over(cluster, promoted)
+    await leave_behind(left_behind, old_primary, needs_full_sync=False)
+    await left_behind.ask("CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    await until("the old primary knows of the flag", lambda: lists(old_primary, left_behind, "nofailover"))
+
+    hook = await old_primary.script("stop-hook.sh")
+    assert hook.status == 0, hook
+    await left_behind.shows(master_port=promoted.port)
