@@ -19,7 +19,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from registry import outage, shared_deployment
-from stage import LONG, UNLIMITED_WAITS, MayBeLate, Order, Stage, each, until
+from stage import LONG, UNLIMITED_WAITS, MayBeLate, Order, Stage, each, until, until_promoted
 
 from kit.aio import ask, info, launch, running, start, start_sentinel
 from kit.server import Server
@@ -214,7 +214,7 @@ async def queued_waits_outlast_the_outage_of_a_sentinel_failover(stages: list[St
         await until(lambda: ask(new, "EXISTS", "replicated"), bool)
 
         os.kill(int(await info(old, "process_id")), signal.SIGKILL)
-        await until(lambda: info(new, "role"), lambda role: role == "master")
+        await until_promoted(new)
 
         for stage in stages:
             stage.network.server = new

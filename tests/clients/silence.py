@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, suppress
 
 from deployments import add_replica, form_cluster
 from registry import shared_deployment
-from stage import Inconclusive, Order, Stage, each, end_first_quarantine, fields, until
+from stage import Inconclusive, Order, Stage, each, end_first_quarantine, fields, until, until_promoted
 
 from kit.aio import ask, info, start, start_sentinel
 from kit.resp import ServerError
@@ -122,7 +122,7 @@ async def survive(stages: list[Stage], machine: list[int], successor: int) -> No
 
     began = time.monotonic()
     await silence(machine)
-    await until(lambda: info(successor, "role"), lambda role: role == "master")
+    await until_promoted(successor)
     await until(lambda: info(successor, "lock_majority"), lambda majority: majority == "1")
     failover = time.monotonic() - began
 

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
 from typing import Any, TextIO
 
-from kit.aio import ask
+from kit.aio import ask, info
 from kit.network import Link, Network
 from kit.resp import ServerError
 
@@ -147,6 +147,20 @@ async def until(look: Callable[[], Awaitable[Any]], wanted: Callable[[Any], obje
         if waited >= within:
             raise MayBeLate(f"after {within} s the server still shows {seen}")
         await asyncio.sleep(min(0.02 + waited / 4, 1))
+
+
+async def until_promoted(replica: int) -> None:
+    """Waits until a failover has made this replica a primary."""
+
+    async def role() -> str:
+        try:
+            return await info(replica, "role")
+        except (asyncio.IncompleteReadError, ConnectionResetError):
+            # Sentinel sends CLIENT KILL with the promotion. A crashed server still fails the scenario, because it
+            # refuses the next connection.
+            return "a closed connection"
+
+    await until(role, lambda seen: seen == "master")
 
 
 async def end_first_quarantine(primary: int, replicas: int) -> None:
