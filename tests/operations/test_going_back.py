@@ -1,7 +1,7 @@
-"""The steps of docs/maintenance.md that go back to a release with fewer commands."""
+"""The steps of the changelog and docs/maintenance.md that go back to a release with fewer commands."""
 
 import pytest
-from groups import SentinelGroup, permissions, redis_commands
+from groups import CHANGELOG, SentinelGroup, permissions, redis_commands
 from load import LOCK, LongHolder, answer_to, under_load
 from machines import run_block
 from nodes import OPERATOR, Node, Site
@@ -17,7 +17,7 @@ def install_old_module(server: Node) -> None:
 
 
 async def users_in_the_way(server: Node) -> set[str]:
-    outcome = await run_block(server, "maintenance", "Find the rules that 0.8.0 does not know")
+    outcome = await run_block(server, CHANGELOG, "Find the rules that 0.8.0 does not know")
     return {line.split()[1] for line in outcome.output.splitlines()}
 
 
@@ -55,7 +55,7 @@ async def test_going_back_to_0_8_0_with_the_hooks_acl(site: Site) -> None:
 
         for server in group.servers:
             await server.ask("ACL", "SETUSER", "orders", "+@all", "-lock.break")
-            for command in redis_commands("maintenance", "Reset the hook's commands"):
+            for command in redis_commands(CHANGELOG, "Reset the hook's commands"):
                 await server.ask(*(OPERATOR if word == "hook" else word for word in command))
             assert await users_in_the_way(server) == set()
 

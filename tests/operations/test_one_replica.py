@@ -1,9 +1,9 @@
-"""The procedures of docs/maintenance.md for a group or shard that has only one replica."""
+"""The procedures of the changelog and docs/maintenance.md for a group or shard that has only one replica."""
 
 import os
 
 import pytest
-from groups import Cluster, Deployment, SentinelGroup, permissions
+from groups import CHANGELOG, Cluster, Deployment, SentinelGroup, permissions
 from load import under_load
 from machines import run_block
 from nodes import OPERATOR, Node, Outcome, Site, run
@@ -107,7 +107,7 @@ async def test_the_only_replica_is_spared_only_with_the_permission(site: Site) -
     hook = await replica.script("stop-hook.sh")
     assert (hook.status, "this is the only replica" in hook.output) == (1, True), hook
     assert "+lock.spare" in hook.output
-    assert STOPPED in (await run_block(replica, "maintenance", "Stop the only replica")).output
+    assert STOPPED in (await run_block(replica, CHANGELOG, "Stop the only replica")).output
 
     # With the drop-in, the manual's step runs the hook twice. The second run must not need to wait.
     await permit_sparing(group)
@@ -135,7 +135,7 @@ async def test_the_hook_names_a_primary_that_is_too_old_to_spare_its_replica(sit
     assert "needs version 0.9.0" in hook.output
 
     async with beside_other_applications(group):
-        assert STOPPED in (await run_block(replica, "maintenance", "Stop the only replica")).output
+        assert STOPPED in (await run_block(replica, CHANGELOG, "Stop the only replica")).output
         await replica.stop()
         replica.edit(old_module, str(MODULE))
         await replica.start()
