@@ -1,7 +1,8 @@
 """The recipes of docs/packages.md for SIGTERM, and for passing a lock to a worker, in each language.
 
 Each program of the folder `workers` takes a server's URL and a mode. The mode `handled` runs the recipe for SIGTERM,
-and `request` and `worker` run the two cells of the page's table. The other modes do what the page warns of.
+and `request` and `worker` run the two cells of the page's table. Python's mode `cleanup` runs the recipe with work that
+takes long to clean up. The other modes do what the page warns of.
 """
 
 import functools
@@ -10,6 +11,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,6 +21,7 @@ from conftest import NODE
 
 from kit.paths import ROOT, TARGET, TOOL
 from kit.server import Server
+from kit.waiting import until
 
 
 def section(page: str, heading: str) -> str:
@@ -37,6 +40,11 @@ CALLS = {row[0]: row[1:] for row in re.findall(r"^\| (\S+) \| `(.*?)`.* \| `(.*?
 KEY = "report"
 # In seconds. Only a program that hangs needs that long.
 TIMEOUT = 120
+# In seconds. A program can't show that it has ignored a signal, so a test gives it this long to react.
+REACTION_TIME = 0.3
+
+# The other recipes exit with 0. The asyncio program does not catch its CancelledError.
+EXIT_STATUSES = {"Python": 143, "Python with asyncio": 1, "Java": 143}
 
 Command = list[str | Path]
 Programs = Callable[[str], Command]
@@ -184,9 +192,47 @@ def test_sigterm_without_a_handler_leaves_the_lock_held(library: str, programs: 
 def test_sigterm_with_the_recipe_releases_the_lock(library: str, programs: Programs, server: Server) -> None:
     status = terminate_holder(server, *programs(library), server.url, "handled")
 
-    # The asyncio program does not catch its CancelledError.
-    assert status == {"Python": 143, "Python with asyncio": 1, "Java": 143}.get(library, 0)
+    assert status == EXIT_STATUSES.get(library, 0)
     assert not is_held(server)
+
+
+@pytest.mark.parametrize("library", BUILDERS)
+def test_a_second_sigterm_does_not_abort_the_release(library: str, programs: Programs, server: Server) -> None:
+    with running(*programs(library), server.url, "handled") as (process, line):
+        assert line == "working"
+
+        # The server discards a paused command if its client disconnects.
+        server.call("CLIENT", "PAUSE", TIMEOUT * 1000, "WRITE")
+        process.terminate()
+        until(lambda: server.info()["blocked_clients"] != "0")
+
+        process.terminate()
+        time.sleep(REACTION_TIME)
+        server.call("CLIENT", "UNPAUSE")
+
+        assert finish(process) == EXIT_STATUSES.get(library, 0)
+
+    assert server.info()["lock_releases"] == "1"
+
+
+@pytest.mark.parametrize("library", ["Python", "Python with asyncio"])
+def test_a_second_sigterm_does_not_abort_the_cleanup(library: str, programs: Programs, server: Server) -> None:
+    with running(*programs(library), server.url, "cleanup") as (process, line):
+        assert line == "working"
+        assert process.stdout
+
+        process.terminate()
+        assert process.stdout.readline() == "cleaning\n"
+
+        process.terminate()
+        time.sleep(REACTION_TIME)
+        assert is_held(server)
+
+        # The cleanup lasts until its input ends.
+        output, _ = process.communicate(timeout=TIMEOUT)
+
+    assert output == "clean\n"
+    assert server.info()["lock_releases"] == "1"
 
 
 @pytest.mark.parametrize("library", ["Node.js", "PHP"])
