@@ -1,0 +1,93 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Tests;
+
+use Redislock\Locks;
+use Redislock\ServerError;
+use Redislock\Symfony\Store;
+use Symfony\Component\Lock\Exception\LockAcquiringException;
+use Symfony\Component\Lock\LockFactory;
+
+/** A holder must not rely on a lease that may have ended, also when two causes come together. */
+final class LostLeaseTest extends ServerTestCase
+{
+    public function testTheShorterOfTwoUnansweredRenewalsCounts(): void
+    {
+        $lock = $this->locks->lock('k', 600);
+        $this->assertTrue($lock->acquire());
+
+        // The first copy of each renewal gets no reply, and the second one succeeds.
+        foreach ([60, 600] as $ttl) {
+            $this->killConnections();
+            $this->assertTrue($lock->renew($ttl));
+        }
+
+        $this->assertLessThan(60, $lock->timeLeft());
+    }
+
+    public function testAShorterRenewalCountsAlthoughItFails(): void
+    {
+        $lock = (new Locks(self::connect(...), retryFor: 0))->lock('k', 600);
+        $this->assertTrue($lock->acquire());
+
+        // The client can't know whether the server ran the first copy before the connection broke.
+        $this->killConnections();
+        $this->server->config('SET', 'min-replicas-to-write', '1');
+        $this->assertThrows(ServerError::class, 'NOREPLICAS', fn () => $lock->renew(60));
+
+        $this->assertLessThan(60, $lock->timeLeft());
+    }
+
+    public function testAnInnerReleaseReportsAnExpiryThatNobodyHasNoticed(): void
+    {
+        $lock = $this->locks->lock('k', 600);
+        for ($holds = 0; $holds < 3; $holds++) {
+            $this->assertTrue($lock->acquire());
+        }
+        $this->assertTrue($lock->release());
+
+        $lock->renew(0.2);
+        usleep(200_000);
+
+        $this->assertFalse($lock->release());
+    }
+
+    public function testADowngradeReportsThatTheLockWasDeleted(): void
+    {
+        $lock = $this->locks->lock('k', 600);
+        $this->assertTrue($lock->acquire());
+        $this->server->del('k');
+
+        $this->assertFalse($lock->downgrade());
+        $this->assertFalse($lock->isHeld());
+    }
+
+    public function testNoUpgradeFollowsAnUnansweredDowngrade(): void
+    {
+        $lock = $this->locks->lock('k', 600);
+        $this->assertTrue($lock->acquire());
+        $this->assertTrue($lock->downgrade());
+        $this->assertTrue($lock->upgrade());
+
+        // The first copy of this downgrade could arrive after an upgrade, and let readers in.
+        $this->killConnections();
+        $this->assertTrue($lock->downgrade());
+
+        $this->assertThrows(ServerError::class, 'release the lock first', $lock->upgrade(...));
+    }
+
+    public function testAFailedRefreshLeavesSymfonysLockItsOldLifetime(): void
+    {
+        $store = new Store(new Locks(self::connect(...), retryFor: 0));
+        $lock = (new LockFactory($store))->createLock('k', 60, autoRelease: false);
+        $this->assertTrue($lock->acquire());
+
+        $this->server->config('SET', 'min-replicas-to-write', '1');
+        $this->assertThrows(LockAcquiringException::class, '', fn () => $lock->refresh(600));
+
+        $this->assertFalse($lock->isExpired());
+        $this->assertLessThan(60, $lock->getRemainingLifetime());
+    }
+}
