@@ -1,12 +1,14 @@
-"""The semaphore and the fenced write of docs/patterns.md do what the page says."""
+"""The semaphore, the transaction and the fenced write of docs/patterns.md do what the page says."""
 
 import getpass
 import re
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pymysql
@@ -18,7 +20,7 @@ from kit.server import Server
 from kit.waiting import until
 
 PAGE = (ROOT / "docs/patterns.md").read_text()
-SEMAPHORE, FENCING, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+SEMAPHORE, TRANSACTION, FENCING, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 [COLUMNS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
 
 
@@ -35,6 +37,9 @@ def mariadb() -> Iterator[Path]:
         socket = Path(folder) / "socket"
         options = [f"--datadir={folder}", f"--socket={socket}", f"--user={getpass.getuser()}"]
         command = ["/usr/sbin/mariadbd", "--no-defaults", "--skip-networking", "--skip-grant-tables", *options]
+
+        # Newer versions of MariaDB refuse an update after an outdated read. MySQL and the older ones allow it.
+        command.append("--loose-innodb-snapshot-isolation=OFF")
 
         with subprocess.Popen(command) as server:
             try:
@@ -56,6 +61,13 @@ def database(mariadb: Path) -> Iterator[pymysql.Connection]:
         yield database
 
 
+@pytest.fixture
+def other_database(mariadb: Path, database: pymysql.Connection) -> Iterator[pymysql.Connection]:
+    """A second connection to that database."""
+    with closing(pymysql.connect(unix_socket=str(mariadb), database="bank")) as other:
+        yield other
+
+
 def query(database: pymysql.Connection, statement: str) -> Any:
     """Runs and commits a statement, and returns its first row."""
     with database.cursor() as cursor:
@@ -75,6 +87,57 @@ def test_a_semaphore_leaves_the_other_permits(client: redislock.Redis) -> None:
     exec(SEMAPHORE, {"client": client, "do_one_step": ask_for_more})
 
     assert granted == {5: False, 4: True}
+
+
+def run_concurrently(code: str, client: redislock.Redis, anna: pymysql.Connection, ben: pymysql.Connection) -> None:
+    """Anna runs the code. Right before her commit, Ben runs it, too, until he must wait for the lock or for her row."""
+    bens_runs: list[Future[None]] = []
+
+    def is_ben_waiting() -> bool:
+        with anna.cursor() as cursor:
+            updates = cursor.execute("SELECT id FROM information_schema.processlist WHERE info LIKE 'UPDATE%'")
+
+        return updates == 1 or client.info("lock")["lock_waiters"] == 1
+
+    with ThreadPoolExecutor() as threads:
+
+        def commit_late() -> None:
+            bens_runs.append(threads.submit(exec, code, {"client": client, "database": ben}))
+            until(is_ben_waiting, "Ben waits")
+            anna.commit()
+
+        exec(code, {"client": client, "database": SimpleNamespace(cursor=anna.cursor, commit=commit_late)})
+
+    [bens_run] = bens_runs
+    bens_run.result()
+
+
+def test_a_transaction_inside_the_lock_loses_no_update(
+    client: redislock.Redis, database: pymysql.Connection, other_database: pymysql.Connection
+) -> None:
+    run_concurrently(TRANSACTION, client, database, other_database)
+
+    assert query(database, "SELECT balance FROM account") == (80,)
+
+
+def test_a_commit_after_the_release_loses_an_update(
+    client: redislock.Redis, database: pymysql.Connection, other_database: pymysql.Connection
+) -> None:
+    mistake = TRANSACTION.replace("    database.commit()", "database.commit()")
+
+    run_concurrently(mistake, client, database, other_database)
+
+    assert query(database, "SELECT balance FROM account") == (90,)
+
+
+def test_a_read_before_the_lock_loses_an_update(
+    client: redislock.Redis, database: pymysql.Connection, other_database: pymysql.Connection
+) -> None:
+    mistake = f"database.cursor().execute('SELECT id FROM account')\n{TRANSACTION}"
+
+    run_concurrently(mistake, client, database, other_database)
+
+    assert query(database, "SELECT balance FROM account") == (90,)
 
 
 def test_fencing_refuses_a_write_after_that_of_a_later_holder(
