@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
 
 from groups import Deployment, key_in
-from nodes import BOUND, PASSWORD, Node, fields, until
+from nodes import BOUND, Node, fields, until
 from other_application import beside_other_applications
 from sender import Sender
 
@@ -53,7 +53,7 @@ class LongHolder:
     async def start(cls, deployment: Deployment, key: str, ttl: int = TTL) -> "LongHolder":
         options = ["--node-timeout", "5s", "--key", key, "--ttl", f"{ttl}ms", "--wait", f"{BOUND}s"]
         command = [*deployment.tool(), "exec", *options, "sh", "-c", "echo held; exec cat"]
-        environment = os.environ | {"REDISCLI_AUTH": PASSWORD}
+        environment = os.environ | {"REDISCLI_AUTH": deployment.site.password}
         process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment)
 
         holder = cls(deployment, key, process)
