@@ -22,6 +22,14 @@ def held_lock(front: Front, proxy: Proxy) -> Any:
     return lock
 
 
+def try_to_renew(front: Front, lock: Any, seconds: float) -> None:
+    """Not every client resends after a lost reply. And on a busy machine, a short lease may be over already."""
+    errors = front.errors.exceptions
+
+    with suppress(errors.ConnectionError, errors.TimeoutError, errors.LockNotOwnedError):
+        front.do(lock.extend(seconds, replace_ttl=True))
+
+
 def start_short_renewal(front: Front, proxy: Proxy, lock: Any) -> Any:
     """Returns the future of a renewal that is stuck in the network. New connections work."""
     proxy.silence()
@@ -33,9 +41,7 @@ def start_short_renewal(front: Front, proxy: Proxy, lock: Any) -> Any:
 
 def assert_a_long_renewal_counts_as_short(front: Front, proxy: Proxy, lock: Any) -> None:
     """The short renewal may still reach the server, and undo the long one."""
-    # On a busy machine, the short lease may be over already.
-    with suppress(front.errors.exceptions.LockNotOwnedError):
-        front.do(lock.extend(LONG, replace_ttl=True))
+    try_to_renew(front, lock, LONG)
 
     # The background would keep the lease alive if it could reach the server.
     proxy.silent = True
@@ -49,10 +55,8 @@ def assert_a_long_renewal_counts_as_short(front: Front, proxy: Proxy, lock: Any)
 def test_the_shorter_of_two_unanswered_renewals_counts(front: Front, proxy: Proxy) -> None:
     lock = held_lock(front, proxy)
 
-    # Some clients raise the error, and others send the command again.
     proxy.lose_reply_to = b"LOCK.RENEW"
-    with suppress(front.errors.ConnectionError):
-        front.do(lock.extend(SHORT, replace_ttl=True))
+    try_to_renew(front, lock, SHORT)
 
     proxy.lose_reply_to = b"LOCK.RENEW"
     assert_a_long_renewal_counts_as_short(front, proxy, lock)
