@@ -10,14 +10,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::*;
 
-/// Changes an ACL permission of the user that the tests log in as.
-fn set_permission(server: &Server, rule: &str) {
-    let mut client = server.connect();
-    let user = client.run("ACL WHOAMI");
-
-    cmd!(client, "ACL", "SETUSER", user.text(), rule).assert_ok();
-}
-
 fn denied_commands(server: &Server) -> u64 {
     let statistic = server.connect().info("errorstat_NOPERM");
 

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use redislock_redlock::Redlock;
 use redislock_testkit::{
-    Builder, Holder, LockInfo, Proxy, Server, Version, cmd, eventually, login, newest_module,
+    Builder, Holder, LockInfo, Proxy, Server, Version, cmd, eventually, login, newest_module, waiters,
 };
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
 
 pub(crate) const KEY: &str = "k";
 
@@ -22,6 +24,11 @@ pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
+}
+
+/// Its tasks run only during `block_on`, so they stop at the moment at which `main` would return.
+pub(crate) fn runtime() -> Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 /// Starts nodes, and returns them in the order in which clients queue at them.
@@ -72,6 +79,14 @@ pub(crate) fn break_lock(server: &Server) {
     assert_eq!(cmd!(server.connect(), "LOCK.BREAK", KEY).int(), 1);
 }
 
+/// Changes an ACL permission of the user that the tests log in as.
+pub(crate) fn set_permission(server: &Server, rule: &str) {
+    let mut client = server.connect();
+    let user = client.run("ACL WHOAMI");
+
+    cmd!(client, "ACL", "SETUSER", user.text(), rule).assert_ok();
+}
+
 pub(crate) fn raise_tokens_by_an_hour(server: &Server) {
     let mut client = server.connect();
     let token = client.run("LOCK.ACQUIRE ahead x 600000").int();
@@ -103,6 +118,13 @@ pub(crate) fn requested_ttls(server: &Server, command: &str) -> Vec<Duration> {
 /// A release waits for all nodes that are up, and follows all earlier requests on the same connections.
 pub(crate) async fn until_requests_have_run(redlock: &Redlock) {
     redlock.try_acquire("barrier", TTL).await.unwrap().release().await.unwrap();
+}
+
+/// Polls a waiter until the queue of this node has so many entries. After that, it moves only when the test awaits it.
+pub(crate) async fn poll_until_queued(waiter: &mut (impl Future + Unpin), server: &Server, count: usize) {
+    while waiters(&mut server.connect(), KEY).len() < count {
+        assert!(timeout(ms(10), &mut *waiter).await.is_err(), "the wait has ended");
+    }
 }
 
 #[track_caller]
