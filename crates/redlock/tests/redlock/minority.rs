@@ -1,7 +1,7 @@
 //! One node hangs, is slow or has missed a command, while the others decide.
 
-use redislock_redlock::RedlockError;
-use redislock_testkit::{cmd, eventually};
+use redislock_redlock::{Redlock, RedlockError};
+use redislock_testkit::{Proxy, cmd, eventually};
 use tokio::time::{sleep, timeout};
 
 use crate::support::*;
@@ -58,6 +58,18 @@ async fn a_node_that_was_down_is_awaited_if_its_vote_is_needed_and_counts_as_up_
 
     guard.release().await.unwrap();
     assert_eq!(holder(&servers[0]), None, "the release has not waited for a node that is up");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_first_call_awaits_a_slow_node_that_decides_the_vote() {
+    let servers = start::<3>();
+    let proxies = proxies(&servers);
+    plant_stale_lease(&servers[0]);
+    proxies[2].delay_replies(ms(100));
+
+    let redlock = Redlock::with_node_timeout(proxies.iter().map(Proxy::url), PATIENCE).unwrap();
+
+    assert!(redlock.try_acquire(KEY, TTL).await.unwrap().is_held());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

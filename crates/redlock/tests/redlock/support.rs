@@ -26,6 +26,11 @@ pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// One request for this key takes all admissions.
+pub(crate) fn long_key() -> String {
+    "k".repeat(10_000)
+}
+
 /// Its tasks run only during `block_on`, so they stop at the moment at which `main` would return.
 pub(crate) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
