@@ -1,0 +1,63 @@
+"""Creates a lock of the class that a program has given to `lock()` as its `lock_class`.
+
+redis-py passes the arguments by name. But a class that was written for this package may take them by position, under
+names of its own or as `*args`. So a class gets them by position if it can take them in redis-py's order.
+"""
+
+from collections.abc import Callable, Mapping
+from inspect import Parameter, signature
+from typing import Any, TypeVar
+
+L = TypeVar("L")
+
+# The locks of redis-py 5.2 and of valkey-py 6 lack this argument, and behave as if it were true.
+_NEWEST_ARGUMENT = "raise_on_release_error"
+
+
+def create_lock(
+    lock_class: Callable[..., L], client: Any, name: Any, arguments: dict[str, Any], options: dict[str, Any]
+) -> L:
+    """`arguments` are those of redis-py's lock, in its order. `options` are the further ones, which go by name."""
+    parameters = _parameters_of(lock_class)
+
+    if _fits_by_position(parameters, list(arguments)):
+        try:
+            return lock_class(client, name, *arguments.values(), **options)
+        except TypeError:
+            # A class with `*args, **kwargs` may set some arguments by name, or pass them on to a lock that has fewer.
+            if not _has_kind(parameters, Parameter.VAR_KEYWORD):
+                raise
+
+    by_name = arguments | options
+    if by_name[_NEWEST_ARGUMENT] and _NEWEST_ARGUMENT not in parameters:
+        del by_name[_NEWEST_ARGUMENT]
+
+    return lock_class(client, name, **by_name)
+
+
+def _parameters_of(lock_class: Callable[..., Any]) -> Mapping[str, Parameter]:
+    try:
+        return signature(lock_class).parameters
+    except (TypeError, ValueError):
+        # A compiled class may have no signature, so it may take any arguments.
+        return signature(lambda *args, **kwargs: None).parameters
+
+
+def _fits_by_position(parameters: Mapping[str, Parameter], names: list[str]) -> bool:
+    """Whether the class has a position for each argument, unless it has redis-py's names in another order."""
+    positional_kinds = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+    positional = [name for name, parameter in parameters.items() if parameter.kind in positional_kinds]
+    # The first two are for the client and the lock's name.
+    receivers = positional[2:]
+
+    if len(receivers) < len(names) and not _has_kind(parameters, Parameter.VAR_POSITIONAL):
+        return False
+
+    # A class with names of its own may use one of redis-py's in another sense, such as `timeout` for the wait.
+    has_same_names = all(name in receivers for name in names if name != _NEWEST_ARGUMENT)
+    has_other_order = any(name in receivers and receivers.index(name) != index for index, name in enumerate(names))
+    return not (has_same_names and has_other_order)
+
+
+def _has_kind(parameters: Mapping[str, Parameter], kind: object) -> bool:
+    return any(parameter.kind == kind for parameter in parameters.values())
