@@ -142,6 +142,29 @@ async def test_a_replica_that_leaves_during_the_pause_does_not_prevent_the_switc
 
 
 @pytest.mark.thorough
+async def test_the_hook_asks_for_no_failover_that_only_a_missing_replica_reveals(site: Site) -> None:
+    """The first Sentinel hears of another one's failover only after its reply to INFO."""
+    group = await started_group(site)
+    first, leader, _ = group.sentinels
+    delay = Breakpoint(site)
+    cases = f"""
+        *" PAUSE "*) {delay.commands} ;;
+        *" {first.port} INFO "*) echo sentinel_tilt:0; exit ;;
+    """
+
+    async with losing_no_write(group):
+        running = await run_hook_until(delay, group.servers[0], cases)
+        await leader.ask("SENTINEL", "FAILOVER", "locks")
+        promoted = await wait_for_successor(group)
+        delay.release()
+        hook = await running
+
+        assert (hook.status, count_requests(hook)) == (0, 0), hook
+
+    assert await group.primaries() == [promoted]
+
+
+@pytest.mark.thorough
 async def test_the_hook_asks_for_no_failover_after_one_that_has_left_a_replica_behind(site: Site) -> None:
     """The failover ends before the hook lists its replicas, so it sees none of them leave."""
     group = await started_group(site)
