@@ -27,6 +27,8 @@ EXAMPLES = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
 FIXTURE = next(example for example in EXAMPLES if "pytest" in example)
 SENTINEL = next(example for example in EXAMPLES if "Sentinel" in example)
 FASTAPI = next(example for example in EXAMPLES if "fastapi" in example)
+# tests/recipes/test_migration_checklist.py runs these settings.
+DJANGO = next(example for example in EXAMPLES if "CACHES" in example)
 # The examples of the README of commit 9dd6133, and what they print. Nobody edits them: users have such programs.
 RELEASED = {
     "first_lock": "nobody else is here\n",
@@ -58,7 +60,7 @@ def output_of(server, monkeypatch, capsys):
 
 
 @pytest.mark.parametrize(
-    "number", [number for number, example in enumerate(EXAMPLES) if example not in (FIXTURE, SENTINEL, FASTAPI)]
+    "number", [number for number, example in enumerate(EXAMPLES) if example not in (FIXTURE, SENTINEL, FASTAPI, DJANGO)]
 )
 def test_readme(output_of, server, number):
     example = EXAMPLES[number]

@@ -16,6 +16,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 import org.redisson.Redisson;
 import org.redisson.client.RedisException;
 import org.redisson.config.Config;
+import org.redisson.config.NameMapper;
 import org.springframework.dao.CannotAcquireLockException;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.integration.redis.util.RedisLockRegistry;
@@ -36,6 +37,31 @@ class ChangeoverTest extends Fixture {
         var redisson = Redisson.create(config);
         keep(redisson::shutdown);
         takeTurns(fair ? redisson.getFairLock("k") : redisson.getLock("k"), lock, "k", RedisException.class);
+    }
+
+    @Test
+    void thePrefixOfANameMapperMustBeWrittenIntoTheKey() {
+        var config = new Config().setNettyThreads(2).setNameMapper(new TenantPrefix());
+        config.useSingleServer().setAddress(server.url()).setConnectionMinimumIdleSize(1).setTimeout(60_000);
+        var redisson = Redisson.create(config);
+        keep(redisson::shutdown);
+
+        assertTrue(redisson.getLock("k").tryLock());
+
+        assertTrue(locks.getLock("k").tryLock(), "without the prefix, both hold the lock");
+        assertFalse(locks.getLock("tenant:k").tryLock());
+    }
+
+    private static final class TenantPrefix implements NameMapper {
+        @Override
+        public String map(String name) {
+            return "tenant:" + name;
+        }
+
+        @Override
+        public String unmap(String name) {
+            return name.substring("tenant:".length());
+        }
     }
 
     @Test
