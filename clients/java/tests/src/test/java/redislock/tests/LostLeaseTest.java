@@ -1,0 +1,104 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.start;
+import static redislock.tests.Support.until;
+
+import java.time.Duration;
+import java.util.ConcurrentModificationException;
+import java.util.concurrent.locks.Lock;
+import org.junit.jupiter.api.Test;
+import redislock.Lease;
+import redislock.LockLostException;
+import redislock.ServerLock;
+import redislock.spring.ServerLockRegistry;
+
+/** A holder must not rely on a lease that may have ended, also when two causes come together. */
+class LostLeaseTest extends Fixture {
+    LostLeaseTest() {
+        super(Library.LETTUCE);
+    }
+
+    /** The first copy of the renewal gets no reply, and the second one succeeds. */
+    private static void renewAtTheSecondAttempt(Proxy proxy, Lease lease, Duration ttl) throws Exception {
+        long sentBefore = proxy.countRequests("LOCK.RENEW");
+        proxy.silencePresentConnections();
+
+        var renewal = start(() -> {
+            lease.renew(ttl, Duration.ofMinutes(1));
+            return null;
+        });
+        until(() -> proxy.countRequests("LOCK.RENEW") > sentBefore);
+
+        proxy.reset();
+        renewal.result().get();
+    }
+
+    @Test
+    void theShorterOfTwoUnansweredRenewalsCounts() throws Exception {
+        var proxy = keep(new Proxy(server));
+        Lease lease = connect(proxy.url()).acquire("k", locks.options().renew(false));
+
+        renewAtTheSecondAttempt(proxy, lease, Duration.ofMinutes(10));
+        renewAtTheSecondAttempt(proxy, lease, Duration.ofHours(1));
+
+        assertTrue(lease.remaining().toMinutes() < 10);
+        lease.close();
+    }
+
+    @Test
+    void aWriterThatBecomesAReaderLearnsThatItsLockWasBroken() {
+        var both = locks.getReadWriteLock("k");
+        both.writeLock().lock();
+        both.readLock().lock();
+
+        server.call("LOCK.BREAK k");
+
+        assertThrows(LockLostException.class, both.writeLock()::unlock);
+        assertFalse(both.readLock().isHeldByCurrentThread());
+    }
+
+    @Test
+    void anInnerUnlockReportsALoss() {
+        lock.lock();
+        lock.lock();
+        lock.lock();
+        lock.unlock();
+
+        assertTrue(lock.forceUnlock());
+
+        assertThrows(LockLostException.class, lock::unlock);
+    }
+
+    @Test
+    void anInnerUnlockOfARegistryReportsALoss() {
+        var registry = new ServerLockRegistry(locks, "orders", Duration.ofHours(1));
+        Lock order = registry.obtain("42");
+        order.lock();
+        order.lock();
+        order.lock();
+        order.unlock();
+
+        server.call("LOCK.BREAK orders:42");
+        assertThrows(IllegalStateException.class, () -> registry.renewLock("42"));
+
+        assertThrows(ConcurrentModificationException.class, order::unlock);
+    }
+
+    @Test
+    void aMultiLockIsLostWithTheLeaseOfItsSecondKey() {
+        // The thread holds the first key already, so the second one gets a lease of its own.
+        lock.lock();
+        ServerLock both = locks.getMultiLock("k", "second");
+        both.lock();
+        assertTrue(both.isHeldByCurrentThread());
+
+        assertTrue(locks.getLock("second").forceUnlock());
+
+        assertFalse(both.isHeldByCurrentThread());
+        assertThrows(LockLostException.class, both::unlock);
+        assertTrue(lock.isHeldByCurrentThread());
+    }
+}
