@@ -221,7 +221,8 @@ async fn a_release_is_retried_while_the_node_loads_its_data() {
     let error = guard.release().await.unwrap_err();
     assert!(error.to_string().to_lowercase().contains("loading"), "{error}");
 
-    operator.run("CONFIG SET key-load-delay 0").assert_ok();
+    // This only saves time. Redis 6.2 refuses it, and loads slowly to the end.
+    operator.run("CONFIG SET key-load-delay 0");
     reload.join().unwrap();
     until_free(&servers);
 }
