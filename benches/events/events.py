@@ -45,6 +45,18 @@ def stop_hook(setup: Setup) -> None:
     restart(setup, setup.primary)
 
 
+def stop_without_hook(setup: Setup) -> None:
+    setup.primary.stop()
+    setup.wait_until_ready(setup.replicas[0])
+
+    setup.primary.start()
+    setup.wait_until_ready(setup.primary)
+
+
+def restart_at_once(setup: Setup) -> None:
+    restart(setup, setup.primary)
+
+
 def coordinated_failover(setup: Setup) -> None:
     setup.sentinels[0].call("SENTINEL", "FAILOVER", "locks", "COORDINATED")
 
@@ -158,6 +170,8 @@ def buffer_overrun(setup: Setup) -> None:
 
 EVENTS = [
     Event("sentinel-stop-hook", SentinelGroup, stop_hook),
+    Event("sentinel-stop", SentinelGroup, stop_without_hook),
+    Event("sentinel-restart", SentinelGroup, restart_at_once),
     Event("sentinel-coordinated-failover", SentinelGroup, coordinated_failover, version="valkey-9.1"),
     Event("sentinel-replica-restart", SentinelGroup, replica_restart),
     Event("sentinel-crash", SentinelGroup, crash),
