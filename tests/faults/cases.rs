@@ -5,7 +5,8 @@ use std::time::Duration;
 use redislock_testkit::Reply;
 
 use crate::history::{Event, History, Mode, Request, Verb};
-use crate::judge::{Promises, judge};
+use crate::judge::judge;
+use crate::promises::Promises;
 
 /// Checks a history of the key `k`. Each line is `<sent> <ended> <owner> <verb> [ttl] [wait] = <reply>`, with times in
 /// milliseconds. Expects a violation that contains `expected`, or no violation if that is empty.
@@ -89,24 +90,24 @@ fn answer(verb: Verb, reply: &str) -> Option<Reply> {
 }
 
 #[test]
-fn holders_that_cannot_stand_together() {
+fn overlapping_holds() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "10 11 A release = 0", "11 12 B acquire 100 = 6"], "");
     check(&[a, "100 101 B acquire 100 = 6"], "");
-    check(&[a, "50 51 B acquire 100 = 6"], "hold it together");
-    check(&[a, "50 51 A renew 100 = 5", "120 121 B acquire 100 = 6"], "hold it together");
+    check(&[a, "50 51 B acquire 100 = 6"], "overlapping holds");
+    check(&[a, "50 51 A renew 100 = 5", "120 121 B acquire 100 = 6"], "overlapping holds");
     check(&[a, "50 51 A release = lost", "60 61 B acquire 100 = 6"], "");
     check(&["0 1 A share 100 = 5", "2 3 B share 100 = 6", "4 5 C share 100 = 7"], "");
-    check(&["0 1 A share2 100 = 5", "2 3 B share 100 = 6", "4 5 C share 100 = 7"], "hold it together");
+    check(&["0 1 A share2 100 = 5", "2 3 B share 100 = 6", "4 5 C share 100 = 7"], "overlapping holds");
 }
 
 #[test]
 fn more_permits_than_the_limit() {
     let (a, b) = ("0 1 A 3of5 100 = 5", "2 3 B 2of5 100 = 6");
     check(&[a, b], "");
-    check(&[a, "2 3 B 3of5 100 = 6"], "hold it together");
-    check(&[a, b, "4 5 C share 100 = 7"], "hold it together");
-    check(&[a, "2 3 B share2 100 = 6"], "hold it together");
+    check(&[a, "2 3 B 3of5 100 = 6"], "overlapping holds");
+    check(&[a, b, "4 5 C share 100 = 7"], "overlapping holds");
+    check(&[a, "2 3 B share2 100 = 6"], "overlapping holds");
 }
 
 #[test]
@@ -115,56 +116,56 @@ fn leases_that_end_with_their_connection() {
     // A's connection may have closed before B's grant, unless a later reply proves that it was open.
     check(&[a, b], "");
     check(&[a, b, "60 61 A nest 100 = lost", "61 61 A close = lost"], "");
-    check(&[a, b, "55 56 A renew 100 = 5", "61 61 A close = lost"], "hold it together");
+    check(&[a, b, "55 56 A renew 100 = 5", "61 61 A close = lost"], "overlapping holds");
 }
 
 #[test]
-fn tokens_that_do_not_rise() {
-    check(&["0 1 A acquire 5 = 5", "50 51 B acquire 5 = 5"], "does not rise");
-    check(&["0 1 A acquire 5 = 5", "50 51 B acquire 5 = 4"], "does not rise");
+fn tokens_that_do_not_increase() {
+    check(&["0 1 A acquire 5 = 5", "50 51 B acquire 5 = 5"], "does not increase");
+    check(&["0 1 A acquire 5 = 5", "50 51 B acquire 5 = 4"], "does not increase");
 }
 
 #[test]
-fn leases_that_come_back_or_are_lost() {
+fn replies_that_contradict_the_lease() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "90 130 A renew 100 = 5"], "");
-    check(&[a, "130 131 A renew 100 = 5"], "runs again");
-    check(&[a, "130 131 A release = 0"], "is given back");
+    check(&[a, "130 131 A renew 100 = 5"], "expired lease was extended");
+    check(&[a, "130 131 A release = 0"], "expired lease was released");
     check(&[a, "130 131 A renew 100 = null"], "");
-    check(&[a, "50 51 A renew 100 = null"], "is lost");
-    check(&[a, "50 51 C renew 100 = 6"], "holds nothing");
-    check(&[a, "50 51 C release = 0"], "holds nothing");
+    check(&[a, "50 51 A renew 100 = null"], "valid lease was lost");
+    check(&[a, "50 51 C renew 100 = 6"], "non-holder has renewed");
+    check(&[a, "50 51 C release = 0"], "non-holder has released");
 }
 
 #[test]
 fn guarded_commands_that_run_without_the_lock_or_are_refused_with_it() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "90 130 A guard = 1"], "");
-    check(&[a, "130 131 A guard = 1"], "runs without the lock");
-    check(&[a, "50 51 C guard = 1"], "runs without the lock");
+    check(&[a, "130 131 A guard = 1"], "ran without the lock");
+    check(&[a, "50 51 C guard = 1"], "ran without the lock");
     check(&[a, "130 131 A guard = NOTHELD"], "");
-    check(&[a, "50 51 A guard = NOTHELD"], "is lost");
+    check(&[a, "50 51 A guard = NOTHELD"], "valid lease was lost");
 }
 
 #[test]
-fn locks_that_stay_or_lie_free() {
+fn refusals_while_free_and_missed_hand_offs() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "100 101 B acquire 100 = null"], "");
-    check(&[a, "130 131 B acquire 100 = null"], "nobody holds it");
+    check(&[a, "130 131 B acquire 100 = null"], "refused while the lock was free");
     check(&[a, "50 4000 B acquire 100 3950 = null"], "");
-    check(&[a, "50 6000 B acquire 100 5950 = null"], "nobody holds it");
+    check(&[a, "50 6000 B acquire 100 5950 = null"], "no hand-off");
 }
 
 #[test]
-fn waiters_that_are_passed() {
+fn fifo_violations() {
     let (a, b) = ("0 1 A acquire 100 = 5", "10 200 B acquire 100 500 = 7");
     check(&[a, b, "20 21 W waiters = B", "30 400 C acquire 100 500 = 8"], "");
-    check(&[a, b, "20 21 W waiters = B", "30 100 C acquire 10 500 = 6"], "passed");
+    check(&[a, b, "20 21 W waiters = B", "30 100 C acquire 10 500 = 6"], "overtaken");
     // C sent its request before B was seen in the queue, so C may have been first.
     check(&[a, b, "20 21 W waiters = B", "15 100 C acquire 10 500 = 6"], "");
     check(
         &[a, "10 510 B acquire 100 500 = null", "20 21 W waiters = B", "30 101 C acquire 100 = 6"],
-        "passed",
+        "overtaken",
     );
 }
 
@@ -176,30 +177,30 @@ fn a_waiter_loses_its_place_only_if_the_slot_moves_during_its_wait() {
         "20 21 W waiters = B",
         "450 451 C acquire 100 = 6",
     ];
-    for (begins, over, is_passed) in [(2, 5, true), (2, 600, false), (400, 440, false), (520, 600, true)] {
+    for (begins, over, is_overtaken) in [(2, 5, true), (2, 600, false), (400, 440, false), (520, 600, true)] {
         let notes = [(begins, "MoveSlot: begins"), (over, "MoveSlot: over")];
         let faults = notes.map(|(at, note)| (Duration::from_millis(at), note.to_owned())).into();
         let history = History { events: lines.map(event).into(), faults, ..History::default() };
         let found = judge(&history, Promises { one_counter: false, ..Promises::ALL });
-        assert_eq!(!found.is_empty(), is_passed, "{begins} to {over}: {found:?}");
+        assert_eq!(!found.is_empty(), is_overtaken, "{begins} to {over}: {found:?}");
     }
 }
 
 #[test]
-fn looks_that_show_something_else() {
+fn wrong_info_replies() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "50 51 W info = A"], "");
-    check(&[a, "50 51 W info = null"], "not seen");
-    check(&[a, "130 131 W info = A"], "holds no longer");
+    check(&[a, "50 51 W info = null"], "omits a holder");
+    check(&[a, "130 131 W info = A"], "stale holder");
     check(&[a, "130 131 W info = null"], "");
 }
 
 #[test]
-fn answers_that_nothing_explains() {
+fn unexplained_failures() {
     check(&["0 1 A acquire 100 = ERR no"], "an error");
     check(&["0 1 A acquire 100 = OOM no"], "");
     check(&["0 9000 A acquire 100 = silence"], "no answer");
-    check(&["0 1 A release = 5"], "no answer to such a request");
+    check(&["0 1 A release = 5"], "invalid reply");
 }
 
 #[test]
@@ -209,15 +210,15 @@ fn a_lease_may_grow_by_the_delay_of_a_transfer_and_no_more() {
     let late = [grant, "350 351 a release = 0"];
     let later = [grant, "450 451 a release = 0"];
 
-    check(&late, "a lease that had ended");
+    check(&late, "expired lease was released");
     check_with(promises, &late, "");
-    check_with(promises, &later, "a lease that had ended");
+    check_with(promises, &later, "expired lease was released");
 }
 
 #[test]
 fn a_long_lease_is_safe_unless_it_is_lost_and_then_for_the_time_of_a_quarantine() {
     let promises = Promises {
-        keeps: false,
+        is_durable: false,
         one_primary: false,
         quarantine_time: Duration::from_millis(100),
         ..Promises::ALL
@@ -226,18 +227,21 @@ fn a_long_lease_is_safe_unless_it_is_lost_and_then_for_the_time_of_a_quarantine(
     let (grant, renewal) = ("0 1 A acquire 300 = 5", "200 201 A renew 300 = 5");
 
     // The receipts show whether B's server has A's grant.
-    check(&[grant, "148 149 B receipts = A 0", "150 151 B acquire 10 = 6"], "hold it together");
+    check(&[grant, "148 149 B receipts = A 0", "150 151 B acquire 10 = 6"], "overlapping holds");
     check(&[grant, "148 149 B receipts = C 0", "150 151 B acquire 10 = 6"], "");
-    check(&[grant, "48 49 B receipts = C 0", "50 51 B acquire 10 = 6"], "hold it together");
+    check(&[grant, "48 49 B receipts = C 0", "50 51 B acquire 10 = 6"], "overlapping holds");
 
     // The same for a renewal, whose receipt is in microseconds.
-    check(&[grant, renewal, "348 349 B receipts = A 200000", "350 351 B acquire 10 = 6"], "hold it together");
+    check(
+        &[grant, renewal, "348 349 B receipts = A 200000", "350 351 B acquire 10 = 6"],
+        "overlapping holds",
+    );
     check(&[grant, renewal, "348 349 B receipts = A 0", "350 351 B acquire 10 = 6"], "");
-    check(&[grant, renewal, "288 289 B receipts = C 0", "290 291 B acquire 10 = 6"], "hold it together");
+    check(&[grant, renewal, "288 289 B receipts = C 0", "290 291 B acquire 10 = 6"], "overlapping holds");
 
     // A short lease has no exception, not even after its deadline.
     let late = ["0 1 A acquire 100 = 5", "150 151 B acquire 10 = 6", "200 201 A renew 100 = 5"];
-    check(&late, "hold it together");
+    check(&late, "overlapping holds");
 }
 
 #[test]
@@ -245,12 +249,12 @@ fn a_nested_hold_may_be_missing_only_where_servers_forget() {
     let lines = ["0 1 A acquire 100 = 5", "50 51 A nest 100 = ERR HOLD does not fit"];
 
     check(&lines, "an error");
-    check_with(Promises { keeps: false, ..Promises::ALL }, &lines, "");
+    check_with(Promises { is_durable: false, ..Promises::ALL }, &lines, "");
 }
 
 #[test]
 fn a_promoted_replica_may_renew_a_lease_whose_end_it_lacks() {
-    let promises = Promises { keeps: false, transfer_delay: Duration::from_secs(1), ..Promises::ALL };
+    let promises = Promises { is_durable: false, transfer_delay: Duration::from_secs(1), ..Promises::ALL };
     let is_broken = |lines: [&str; 4], promoted_at| {
         let faults = vec![(Duration::from_millis(promoted_at), "Promote: over".to_owned())];
         !judge(&History { events: lines.map(event).into(), faults, ..History::default() }, promises)

@@ -5,7 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::history::{At, Event, History, Mode, Outcome, Verb};
-use crate::judge::Promises;
+use crate::interval::Interval;
+use crate::promises::Promises;
+use crate::violation::Violation;
 
 /// How long after a client's timeout its request may still be executed, because a frozen proxy or a paused server has
 /// buffered it. This is longer than any fault.
@@ -16,6 +18,9 @@ pub(crate) const LINGER: Duration = Duration::from_secs(4);
 pub(crate) const ROUNDING: Duration = Duration::from_millis(20);
 
 /// One grant to one owner.
+///
+/// The server starts a lease at some time between the request and its reply. So the owner may rely on the lock only
+/// for the TTL from its request, but the server may keep it for the TTL from the reply.
 #[derive(Clone, Debug)]
 pub(crate) struct Hold {
     pub(crate) key: String,
@@ -24,221 +29,304 @@ pub(crate) struct Hold {
     pub(crate) permits: u32,
     pub(crate) fence: i64,
     /// When the request was sent.
-    pub(crate) asked: At,
-    /// The owner may rely on the lock during `from..until`. That is empty if the reply came too late.
-    pub(crate) from: At,
-    pub(crate) until: At,
+    pub(crate) requested_at: At,
+    /// The owner may rely on the lock during `valid_from..valid_until`. That is empty if the reply came too late.
+    pub(crate) valid_from: At,
+    pub(crate) valid_until: At,
     /// The longest TTL of the grant and its renewals.
     pub(crate) longest_ttl: Duration,
     /// The latest time at which the server may still have the lease.
-    pub(crate) last: At,
-    /// Whether the lease is bound to its connection, which was last known to be open at `alive`.
-    session: bool,
-    alive: At,
-    /// An upper bound for `until`, which later replies can't raise.
-    limit: At,
+    pub(crate) latest_end: At,
+    /// Whether the lease is bound to its connection, which was last known to be open at `last_connected`.
+    is_session: bool,
+    last_connected: At,
+    /// An upper bound for `valid_until`, which later replies can't raise.
+    max_valid_until: At,
+}
+
+impl Hold {
+    /// The longest interval in which the server may have had the lease.
+    pub(crate) fn possibly_on_server(&self) -> Interval {
+        Interval { start: self.requested_at, end: self.latest_end }
+    }
+
+    /// Like `valid_until`, but a session may have ended as soon as its connection was last known to be open.
+    fn valid_until_disconnect(&self) -> At {
+        if self.is_session { self.valid_until.min(self.last_connected) } else { self.valid_until }
+    }
 }
 
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Hold { owner, mode, permits, fence, .. } = self;
-        let [from, until, last] = [self.from, self.until, self.last].map(|at| at.as_secs_f64() * 1e3);
+        let [from, until, end] =
+            [self.valid_from, self.valid_until, self.latest_end].map(|at| at.as_secs_f64() * 1e3);
+
         write!(
             f,
-            "{owner} ({mode:?} x{permits}, token {fence}, sure from {from:.2} to {until:.2} ms, over by {last:.2} ms)"
+            "{owner} ({mode:?} x{permits}, token {fence}, valid from {from:.2} to {until:.2} ms, over by {end:.2} ms)"
         )
     }
 }
 
-/// The state of one owner for one key.
-#[derive(Debug, Default)]
-struct Track {
-    hold: Option<Hold>,
-    /// The interval in which the owner may hold the lock through a request whose reply was lost.
-    doubt: Option<(At, At)>,
+/// An interval in which a key may have been held through a request whose reply was lost.
+#[derive(Debug)]
+pub(crate) struct PossibleHold {
+    pub(crate) key: String,
+    pub(crate) interval: Interval,
 }
 
-/// The known and possible holds of a history, and the contradictions among each owner's replies.
+/// What the replies of a history say about who held which lock.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
-    pub(crate) holds: Vec<Hold>,
-    /// The intervals in which a key may have been held through a request whose reply was lost.
-    pub(crate) doubts: Vec<(String, At, At)>,
-    /// The key, time and description of each contradiction.
-    pub(crate) wrong: Vec<(String, At, String)>,
+    pub(crate) known: Vec<Hold>,
+    pub(crate) possible: Vec<PossibleHold>,
+    /// Replies that are invalid, or that contradict the earlier replies to the same owner.
+    pub(crate) contradictions: Vec<Violation>,
 }
 
 impl Holds {
     pub(crate) fn of(history: &History, promises: Promises) -> Self {
-        let mut found = Self::default();
-        let mut tracks: BTreeMap<(&str, &str), Track> = BTreeMap::new();
+        let mut holds = Self::default();
+        let mut states: BTreeMap<(&str, &str), OwnerState> = BTreeMap::new();
+
         for event in &history.events {
             for (nth, key) in event.request.keys.iter().enumerate() {
                 let Some(outcome) = event.outcome(nth) else {
-                    let what = format!("this is no answer to such a request: {event}");
-                    found.wrong.push((key.clone(), event.ended, what));
+                    let what = format!("an invalid reply for this command: {event}");
+                    holds.contradictions.push(Violation::new(key, event.ended, what));
                     continue;
                 };
-                let track = tracks.entry((&event.request.owner, key)).or_default();
 
-                // The promoted replica may have missed the end of a lease, and `quarantine yes` lets its holder renew and
-                // release. So a success does not prove that the owner has held the lock in the meantime.
-                if let Some(hold) = &mut track.hold
-                    && promises.one_primary
-                    && hold.until < event.ended
-                    && history.promotes_between(hold.until, event.ended)
-                {
-                    hold.limit = hold.limit.min(hold.until);
+                let state = states.entry((&event.request.owner, key)).or_default();
+                if promises.one_primary {
+                    state.allow_for_promotion(event, history);
                 }
 
-                found.follow(track, key, event, outcome, promises);
+                Update { holds: &mut holds, state, key, event, promises }.apply(outcome);
             }
         }
-        for ((_, key), mut track) in tracks {
-            found.close(&mut track, key);
+
+        for ((_owner, key), mut state) in states {
+            holds.finish(&mut state, key);
         }
-        found
+
+        holds
     }
 
-    fn follow(&mut self, track: &mut Track, key: &str, event: &Event, outcome: Outcome, promises: Promises) {
-        let ttl = Duration::from_millis(event.request.ttl);
-        let wait = Duration::from_millis(event.request.wait.unwrap_or(0));
-        match (event.request.verb, outcome) {
-            (Verb::Info | Verb::Waiters | Verb::Receipts | Verb::Echo, _) | (_, Outcome::Error) => return,
-            (_, Outcome::Held(fence)) => {
-                self.held(track, key, event, fence, promises.transfer_delay);
-            }
-            (Verb::Acquire | Verb::Reenter(_), Outcome::Lost) => {
-                let last = event.ended + LINGER + wait + ttl;
-                let first = track.doubt.map_or(event.sent, |(first, _)| first);
-                track.doubt = Some((first, track.doubt.map_or(last, |(_, before)| before.max(last))));
-                return;
-            }
-            (_, Outcome::Ran) => return self.ran(track, key, event),
-            (Verb::Acquire, Outcome::No) => return,
-            (_, Outcome::No) => self.denied(track, key, event, promises.keeps),
-            // A deposed primary can release a lease that has ended elsewhere, so this success must not extend the hold.
-            (Verb::Release, Outcome::GivenBack) if !promises.one_primary => {
-                if let Some(hold) = &mut track.hold {
-                    hold.until = hold.until.min(event.sent);
-                }
-                return self.close(track, key);
-            }
-            (Verb::Release, Outcome::GivenBack) => self.released(track, key, event),
-            (_, Outcome::GivenBack) => {}
-            (verb, Outcome::Lost) => {
-                let Some(hold) = &mut track.hold else { return };
-                match verb {
-                    Verb::Release => hold.until = hold.until.min(event.sent),
-                    Verb::Renew => {
-                        hold.until = hold.until.min(event.sent + ttl);
-                        hold.last = hold.last.max(event.ended + LINGER + ttl);
-                    }
-                    _ if hold.session => hold.until = hold.until.min(hold.alive),
-                    _ => {}
-                }
-                return;
-            }
+    /// Records the owner's known and possible hold as complete. Afterwards it holds nothing.
+    fn finish(&mut self, state: &mut OwnerState, key: &str) {
+        if let Some(interval) = state.possible_hold.take() {
+            self.possible.push(PossibleHold { key: key.to_owned(), interval });
         }
-        if let Some(hold) = &mut track.hold {
-            hold.alive = event.sent;
+
+        if let Some(mut hold) = state.hold.take() {
+            hold.valid_until = hold.valid_until_disconnect().min(hold.max_valid_until);
+            self.known.push(hold);
+        }
+    }
+}
+
+/// What one owner knows about one key.
+#[derive(Debug, Default)]
+struct OwnerState {
+    hold: Option<Hold>,
+    /// When the owner may hold the lock through a request whose reply was lost.
+    possible_hold: Option<Interval>,
+}
+
+impl OwnerState {
+    /// A promoted replica may have missed the end of a lease, and `quarantine yes` lets its holder renew and release.
+    /// So after a promotion, a success does not prove that the owner has held the lock in the meantime.
+    fn allow_for_promotion(&mut self, event: &Event, history: &History) {
+        if let Some(hold) = &mut self.hold
+            && hold.valid_until < event.ended
+            && history.promotes_between(hold.valid_until, event.ended)
+        {
+            hold.max_valid_until = hold.max_valid_until.min(hold.valid_until);
+        }
+    }
+}
+
+/// Applies one event to the state of its owner for one of its keys.
+struct Update<'a> {
+    holds: &'a mut Holds,
+    state: &'a mut OwnerState,
+    key: &'a str,
+    event: &'a Event,
+    promises: Promises,
+}
+
+impl Update<'_> {
+    fn apply(&mut self, outcome: Outcome) {
+        match (self.event.request.verb, outcome) {
+            (Verb::Info | Verb::Waiters | Verb::Receipts | Verb::Echo, _) => {}
+            (_, Outcome::Error) | (Verb::Acquire, Outcome::No) => {}
+
+            (_, Outcome::Held(fence)) => self.on_token(fence),
+            (_, Outcome::Ran) => self.on_guarded_command(),
+            (_, Outcome::No) => self.on_not_held(),
+            (_, Outcome::GivenBack) if self.promises.one_primary => self.on_release(),
+            (_, Outcome::GivenBack) => self.on_release_at_any_primary(),
+
+            (Verb::Acquire | Verb::Reenter(_), Outcome::Lost) => self.on_lost_acquisition(),
+            (_, Outcome::Lost) => self.on_lost_reply(),
         }
     }
 
     /// Handles a successful acquisition, reentry or renewal.
-    fn held(&mut self, track: &mut Track, key: &str, event: &Event, fence: i64, transfer_delay: Duration) {
-        let ttl = Duration::from_millis(event.request.ttl);
-        let (until, last) = (event.sent + ttl, event.ended + ttl + ROUNDING + transfer_delay);
-        let renews = event.request.verb == Verb::Renew;
-        if let Some(hold) = track.hold.as_mut().filter(|hold| hold.fence == fence) {
-            if event.sent > hold.last {
-                let what = format!("a lease that had ended runs again: {event}");
-                self.wrong.push((key.to_owned(), event.ended, what));
-            }
-            // The same token proves that the lock was held without interruption.
-            (hold.until, hold.last) =
-                if renews { (until, last) } else { (hold.until.max(until), hold.last.max(last)) };
-            hold.longest_ttl = hold.longest_ttl.max(ttl);
-            hold.session |= event.request.session;
-            return;
+    fn on_token(&mut self, fence: i64) {
+        let granted = self.hold_from_reply(fence);
+
+        // The same token proves that the lock was held without interruption.
+        if self.state.hold.as_ref().is_some_and(|hold| hold.fence == fence) {
+            self.continue_hold(&granted);
+        } else {
+            self.begin_hold(granted);
         }
-        if renews && track.doubt.is_none() {
-            let what = format!("a renewal by an owner that holds nothing is granted: {event}");
-            self.wrong.push((key.to_owned(), event.ended, what));
-        }
-        let asked = track.doubt.map_or(event.sent, |(first, _)| first);
-        self.close(track, key);
-        track.hold = Some(Hold {
-            key: key.to_owned(),
-            owner: event.request.owner.clone(),
-            mode: event.request.mode,
-            permits: event.request.permits,
+    }
+
+    fn hold_from_reply(&self, fence: i64) -> Hold {
+        let Event { request, sent, ended, .. } = self.event;
+        let ttl = self.ttl();
+
+        Hold {
+            key: self.key.to_owned(),
+            owner: request.owner.clone(),
+            mode: request.mode,
+            permits: request.permits,
             fence,
-            asked,
-            from: event.ended,
-            until,
+            // The grant may be the result of an earlier request whose reply was lost.
+            requested_at: self.state.possible_hold.map_or(*sent, |possible| possible.start),
+            valid_from: *ended,
+            valid_until: *sent + ttl,
             longest_ttl: ttl,
-            last,
-            session: event.request.session,
-            alive: event.sent,
-            limit: At::MAX,
-        });
+            latest_end: *ended + ttl + ROUNDING + self.promises.transfer_delay,
+            is_session: request.session,
+            last_connected: *sent,
+            max_valid_until: At::MAX,
+        }
+    }
+
+    fn begin_hold(&mut self, granted: Hold) {
+        if self.event.request.verb == Verb::Renew && self.state.possible_hold.is_none() {
+            self.report(format!("a non-holder has renewed the lock: {}", self.event));
+        }
+
+        self.finish();
+        self.state.hold = Some(granted);
+    }
+
+    fn continue_hold(&mut self, granted: &Hold) {
+        if self.has_lease_ended() {
+            self.report(format!("an expired lease was extended: {}", self.event));
+        }
+
+        let Some(hold) = &mut self.state.hold else { return };
+
+        // A renewal can shorten the lease, but a reentry can't.
+        if self.event.request.verb == Verb::Renew {
+            hold.valid_until = granted.valid_until;
+            hold.latest_end = granted.latest_end;
+        } else {
+            hold.valid_until = hold.valid_until.max(granted.valid_until);
+            hold.latest_end = hold.latest_end.max(granted.latest_end);
+        }
+
+        hold.longest_ttl = hold.longest_ttl.max(granted.longest_ttl);
+        hold.is_session |= granted.is_session;
+        hold.last_connected = granted.last_connected;
     }
 
     /// Handles a successful LOCK.GUARD.
-    fn ran(&mut self, track: &Track, key: &str, event: &Event) {
-        let may_hold =
-            track.doubt.is_some() || track.hold.as_ref().is_some_and(|hold| event.sent <= hold.last);
+    fn on_guarded_command(&mut self) {
+        let has_lease = self.state.hold.is_some() && !self.has_lease_ended();
 
-        if !may_hold {
-            let what = format!("a guarded command runs without the lock: {event}");
-            self.wrong.push((key.to_owned(), event.ended, what));
+        if !has_lease && self.state.possible_hold.is_none() {
+            self.report(format!("a guarded command ran without the lock: {}", self.event));
         }
     }
 
     /// Handles a reply that says that the owner does not hold the lock.
-    fn denied(&mut self, track: &mut Track, key: &str, event: &Event, keeps: bool) {
-        if let Some(hold) = &mut track.hold {
-            let until = if hold.session { hold.until.min(hold.alive) } else { hold.until };
-            if keeps && event.ended < until {
-                let what = format!("a lease that runs is lost: {event}, after {hold}");
-                self.wrong.push((key.to_owned(), event.ended, what));
-            }
-            hold.last = hold.last.min(event.ended);
+    fn on_not_held(&mut self) {
+        let event = self.event;
+
+        if let Some(hold) = &self.state.hold
+            && self.promises.is_durable
+            && event.ended < hold.valid_until_disconnect()
+        {
+            self.report(format!("a valid lease was lost: {event}, after {hold}"));
         }
-        self.close(track, key);
+
+        if let Some(hold) = &mut self.state.hold {
+            hold.latest_end = hold.latest_end.min(event.ended);
+        }
+        self.finish();
     }
 
-    fn released(&mut self, track: &mut Track, key: &str, event: &Event) {
-        match &mut track.hold {
-            Some(hold) => {
-                if event.sent > hold.last {
-                    let what = format!("a lease that had ended is given back: {event}");
-                    self.wrong.push((key.to_owned(), event.ended, what));
-                }
-                // A successful release proves that the lock was held until then.
-                hold.until = event.sent;
-                hold.last = event.ended;
-            }
-            None if track.doubt.is_none() => {
-                let what = format!("an owner that holds nothing gives back: {event}");
-                self.wrong.push((key.to_owned(), event.ended, what));
-            }
-            None => {}
+    /// Handles a successful release where there is only one primary.
+    fn on_release(&mut self) {
+        if self.has_lease_ended() {
+            self.report(format!("an expired lease was released: {}", self.event));
         }
-        self.close(track, key);
+        if self.state.hold.is_none() && self.state.possible_hold.is_none() {
+            self.report(format!("a non-holder has released the lock: {}", self.event));
+        }
+
+        // The success proves that the lock was held until then.
+        if let Some(hold) = &mut self.state.hold {
+            hold.valid_until = self.event.sent;
+            hold.latest_end = self.event.ended;
+        }
+        self.finish();
     }
 
-    fn close(&mut self, track: &mut Track, key: &str) {
-        if let Some((first, last)) = track.doubt.take() {
-            self.doubts.push((key.to_owned(), first, last));
+    /// A deposed primary can release a lease that has ended elsewhere, so this success must not extend the hold.
+    fn on_release_at_any_primary(&mut self) {
+        if let Some(hold) = &mut self.state.hold {
+            hold.valid_until = hold.valid_until.min(self.event.sent);
         }
-        if let Some(mut hold) = track.hold.take() {
-            hold.until = hold.until.min(hold.limit);
-            if hold.session {
-                hold.until = hold.until.min(hold.alive);
+        self.finish();
+    }
+
+    /// Without a reply, an acquisition may still be executed, wait for its turn, and then hold for its whole TTL.
+    fn on_lost_acquisition(&mut self) {
+        let wait = Duration::from_millis(self.event.request.wait.unwrap_or(0));
+        let end = self.event.ended + LINGER + wait + self.ttl();
+
+        let possible = self.state.possible_hold.get_or_insert(Interval { start: self.event.sent, end });
+        possible.end = possible.end.max(end);
+    }
+
+    /// Without a reply, any other request may or may not have been executed, so the hold must allow for both.
+    fn on_lost_reply(&mut self) {
+        let (event, ttl) = (self.event, self.ttl());
+        let Some(hold) = &mut self.state.hold else { return };
+
+        match event.request.verb {
+            Verb::Release => hold.valid_until = hold.valid_until.min(event.sent),
+            Verb::Renew => {
+                hold.valid_until = hold.valid_until.min(event.sent + ttl);
+                hold.latest_end = hold.latest_end.max(event.ended + LINGER + ttl);
             }
-            self.holds.push(hold);
+            _ => hold.valid_until = hold.valid_until_disconnect(),
         }
+    }
+
+    /// Whether the owner had a lease that had certainly ended when it sent this request.
+    fn has_lease_ended(&self) -> bool {
+        self.state.hold.as_ref().is_some_and(|hold| self.event.sent > hold.latest_end)
+    }
+
+    fn ttl(&self) -> Duration {
+        Duration::from_millis(self.event.request.ttl)
+    }
+
+    fn report(&mut self, what: String) {
+        self.holds.contradictions.push(Violation::new(self.key, self.event.ended, what));
+    }
+
+    fn finish(&mut self) {
+        self.holds.finish(self.state, self.key);
     }
 }

@@ -1,107 +1,69 @@
 //! The history checker: finds violations of the guarantees in a history.
+//!
+//! A client knows only when it sent a request, and when the reply arrived. The server acted somewhere in between. So
+//! each check reports only what is wrong for every possible timing. [`crate::holds`] derives from the replies who held
+//! which lock, and [`crate::cases`] has examples for each check.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use redislock_testkit::{LockInfo, Reply};
+use redislock_testkit::{Holder, LockInfo, Reply};
 
 use crate::history::{At, Event, History, Mode, Outcome, Verb};
 use crate::holds::{Hold, Holds, ROUNDING};
+use crate::interval::{Interval, merge};
+use crate::promises::Promises;
 use crate::receipts::may_overlap;
+use crate::violation::Violation;
 
 /// How long a lock with waiters may stay free. A fault may last a third of this.
-const HANDED_OFF: Duration = Duration::from_secs(5);
-
-/// The guarantees that depend on the deployment. All other rules are always checked.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Promises {
-    /// Durability: no server loses an unexpired lease that it has granted.
-    pub(crate) keeps: bool,
-    /// LOCK.INFO never returns stale data.
-    pub(crate) shows: bool,
-    /// Tokens increase across keys, because all come from one counter.
-    pub(crate) one_counter: bool,
-    /// The tokens of each key increase. After a quarantine, this requires a clock skew below the quarantine's length.
-    pub(crate) tokens_rise: bool,
-    /// There is one primary at a time, and it knows of every release. Otherwise a lock can outlast its holder, and only
-    /// mutual exclusion and token order are checked.
-    pub(crate) one_primary: bool,
-    /// How much replication or slot migration may extend a lease.
-    pub(crate) transfer_delay: Duration,
-    /// The minimum time for which a lease stays protected if a failover loses it.
-    pub(crate) quarantine_time: Duration,
-}
-
-impl Promises {
-    /// The guarantees of a single server that loses no data.
-    pub(crate) const ALL: Self = Self {
-        keeps: true,
-        shows: true,
-        one_counter: true,
-        tokens_rise: true,
-        one_primary: true,
-        transfer_delay: Duration::ZERO,
-        quarantine_time: Duration::MAX,
-    };
-}
-
-/// A broken guarantee.
-#[derive(Clone, Debug)]
-pub(crate) struct Violation {
-    pub(crate) key: String,
-    pub(crate) at: At,
-    pub(crate) what: String,
-}
-
-impl Violation {
-    /// Describes the violation, with the surrounding history of its key.
-    pub(crate) fn report(&self, history: &History) -> String {
-        let second = Duration::from_secs(1);
-        let around = history.excerpt(&self.key, self.at.saturating_sub(second), self.at + second / 20);
-        format!("{} at {:.2} ms: {}\n{around}", self.key, self.at.as_secs_f64() * 1e3, self.what)
-    }
-}
+const MAX_HAND_OFF_DELAY: Duration = Duration::from_secs(5);
 
 /// Returns all violations in a history, earliest first.
 pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
-    let Holds { holds, doubts, wrong } = Holds::of(history, promises);
-    let wrong = if promises.one_primary { wrong } else { Vec::new() };
-    let mut found: Vec<_> = wrong.into_iter().map(|(key, at, what)| Violation { key, at, what }).collect();
-    let mut keys: BTreeMap<&str, OneKey<'_>> = BTreeMap::new();
-    for hold in &holds {
-        keys.entry(&hold.key).or_default().holds.push(hold);
+    let holds = Holds::of(history, promises);
+    let mut violations = Vec::new();
+
+    // With several primaries, one owner can get replies that contradict each other.
+    if promises.one_primary {
+        violations.extend(holds.contradictions.iter().cloned());
     }
-    for (key, first, last) in &doubts {
-        keys.entry(key).or_default().doubts.push((*first, *last));
-    }
+
     for event in &history.events {
-        for key in &event.request.keys {
-            keys.entry(key).or_default().events.push(event);
-        }
-        found.extend(bad_answer(event, history, promises));
+        violations.extend(unexplained_failure(event, history, promises));
     }
-    for (name, mut key) in keys {
-        key.holds.sort_by_key(|hold| hold.from);
-        let mut wrong = key.together(promises.quarantine_time);
-        if promises.one_primary {
-            wrong.extend(key.refused());
-            wrong.extend(key.passed(history));
-            wrong.extend(key.left_free());
-        }
-        if promises.keeps && promises.shows {
-            wrong.extend(key.unseen());
-        }
-        if promises.tokens_rise {
-            wrong.extend(falling_fences(&key.holds));
-        }
-        found.extend(wrong.into_iter().map(|(at, what)| Violation { key: name.to_owned(), at, what }));
+
+    for key in split_by_key(history, &holds) {
+        violations.extend(violations_of_key(&key, history, promises));
     }
+
     if promises.tokens_rise && promises.one_counter {
-        let fall = falling_fences(&holds.iter().collect::<Vec<_>>());
-        found.extend(fall.into_iter().map(|(at, what)| Violation { key: "all keys".to_owned(), at, what }));
+        let all_holds: Vec<&Hold> = holds.known.iter().collect();
+        violations.extend(token_order_violations("all keys", &all_holds));
     }
-    found.sort_by_key(|violation| violation.at);
-    found
+
+    violations.sort_by_key(|violation| violation.at);
+    violations
+}
+
+fn violations_of_key(key: &KeyHistory<'_>, history: &History, promises: Promises) -> Vec<Violation> {
+    let mut violations = key.overlapping_holds(promises.quarantine_time);
+
+    if promises.one_primary {
+        violations.extend(key.refusals_while_free());
+        violations.extend(key.fifo_violations(history));
+        violations.extend(key.missed_hand_offs());
+    }
+
+    if promises.is_durable && promises.has_current_info {
+        violations.extend(key.wrong_info_replies());
+    }
+
+    if promises.tokens_rise {
+        violations.extend(token_order_violations(key.name, &key.holds));
+    }
+
+    violations
 }
 
 /// The grants that overlap a long lease. In a history without violations, failovers have lost those leases.
@@ -116,207 +78,349 @@ pub(crate) fn allowed_overlaps(history: &History, promises: Promises) -> Vec<Vio
     overlaps
 }
 
-/// Reports a timeout or an `ERR` reply that no injected fault explains.
-fn bad_answer(event: &Event, history: &History, promises: Promises) -> Option<Violation> {
-    // A promoted replica may have the lease, but lack a nested hold.
-    let is_explained = |text: &str| !promises.keeps && text.starts_with("ERR HOLD does not fit");
-    let is_mistake =
-        matches!(&event.reply, Some(Reply::Error(text)) if text.starts_with("ERR ") && !is_explained(text));
-
-    let what = match event.ignored && !history.is_stopped_at_end_of(event) {
-        true => "no answer",
-        false if is_mistake => "an error that nothing explains",
-        false => return None,
-    };
-    let key = event.request.keys.first().cloned().unwrap_or_default();
-    Some(Violation { key, at: event.ended, what: format!("{what}: {event}") })
-}
-
-type Wrong = Vec<(At, String)>;
-
-/// Finds grants whose token does not exceed one that was returned before their request was sent.
-fn falling_fences(holds: &[&Hold]) -> Wrong {
-    let mut known = holds.to_vec();
-    known.sort_by_key(|hold| hold.from);
-    let mut asked = holds.to_vec();
-    asked.sort_by_key(|hold| hold.asked);
-    let mut known = known.into_iter().peekable();
-    let mut highest: Option<&Hold> = None;
-    let mut wrong = Vec::new();
-    for hold in asked {
-        while let Some(before) = known.next_if(|before| before.from < hold.asked) {
-            if highest.is_none_or(|highest| highest.fence < before.fence) {
-                highest = Some(before);
-            }
-        }
-        if let Some(before) = highest.filter(|before| before.fence >= hold.fence) {
-            wrong.push((hold.from, format!("the token does not rise: {before} and then {hold}")));
-        }
-    }
-    wrong
-}
-
-/// The history of one key.
+/// The part of a history that concerns one key.
 #[derive(Default)]
-struct OneKey<'h> {
-    /// Sorted by the time of the grant's reply.
+struct KeyHistory<'h> {
+    name: &'h str,
+    /// Sorted by `valid_from`.
     holds: Vec<&'h Hold>,
-    doubts: Vec<(At, At)>,
+    /// When the key may have been held through a request whose reply was lost.
+    possible_holds: Vec<Interval>,
     /// Sorted by send time.
     events: Vec<&'h Event>,
 }
 
-impl OneKey<'_> {
-    /// Finds overlapping holds that violate mutual exclusion or a semaphore's limit.
-    fn together(&self, quarantine_time: Duration) -> Wrong {
-        let mut wrong = Vec::new();
-        let mut now: Vec<&Hold> = Vec::new();
-        for hold in self.holds.iter().filter(|hold| hold.from < hold.until) {
-            now.retain(|before| before.until > hold.from);
+fn split_by_key<'h>(history: &'h History, holds: &'h Holds) -> Vec<KeyHistory<'h>> {
+    let mut keys: BTreeMap<&str, KeyHistory<'_>> = BTreeMap::new();
 
-            let is_protected = |before: &&Hold| !may_overlap(before, hold, &self.events, quarantine_time);
-            let holders: Vec<&Hold> = now.iter().copied().filter(is_protected).chain([*hold]).collect();
-            now.push(hold);
-
-            let room = holders.iter().map(|hold| match hold.mode {
-                Mode::Exclusive => 1,
-                Mode::Shared(limit) => limit.unwrap_or(u32::MAX),
-            });
-            let permits: u32 = holders.iter().map(|hold| hold.permits).sum();
-            if room.min().is_some_and(|room| permits > room) {
-                let all: Vec<_> = holders.iter().map(ToString::to_string).collect();
-                wrong.push((hold.from, format!("these hold it together: {}", all.join(", "))));
-            }
+    for hold in &holds.known {
+        keys.entry(&hold.key).or_default().holds.push(hold);
+    }
+    for hold in &holds.possible {
+        keys.entry(&hold.key).or_default().possible_holds.push(hold.interval);
+    }
+    for event in &history.events {
+        for key in &event.request.keys {
+            keys.entry(key).or_default().events.push(event);
         }
-        wrong
+    }
+
+    for (name, key) in &mut keys {
+        key.name = name;
+        key.holds.sort_by_key(|hold| hold.valid_from);
+    }
+
+    keys.into_values().collect()
+}
+
+impl KeyHistory<'_> {
+    /// Finds overlapping holds that violate mutual exclusion or a semaphore's limit.
+    fn overlapping_holds(&self, quarantine_time: Duration) -> Vec<Violation> {
+        let mut violations = Vec::new();
+        let mut still_valid: Vec<&Hold> = Vec::new();
+
+        for &hold in self.holds.iter().filter(|hold| hold.valid_from < hold.valid_until) {
+            still_valid.retain(|earlier| earlier.valid_until > hold.valid_from);
+
+            let mut concurrent = still_valid.clone();
+            concurrent.retain(|earlier| !may_overlap(earlier, hold, &self.events, quarantine_time));
+            concurrent.push(hold);
+
+            if exceed_a_limit(&concurrent) {
+                let holds: Vec<String> = concurrent.iter().map(ToString::to_string).collect();
+                let what = format!("overlapping holds: {}", holds.join(", "));
+                violations.push(Violation::new(self.name, hold.valid_from, what));
+            }
+
+            still_valid.push(hold);
+        }
+
+        violations
     }
 
     /// Finds refusals while the lock can have had no holder or waiter, which means that it outlived its lease.
-    fn refused(&self) -> Wrong {
-        let waits = self.events.iter().filter(|event| event.request.takes() && event.request.wait.is_some());
-        let taken = self.holds.iter().map(|hold| (hold.asked, hold.last));
-        let taken =
-            taken.chain(self.doubts.iter().copied()).chain(waits.map(|event| (event.sent, event.ended)));
-        let taken = merged(taken.collect());
-        let is_taken = |event: &&&Event| {
-            let next = taken.partition_point(|(_, last)| *last < event.sent);
-            taken.get(next).is_some_and(|(first, _)| *first <= event.ended)
-        };
-        let refused = self.events.iter().filter(|event| {
-            let request = &event.request;
-            // A multi-key request may have been refused because of another key.
-            request.verb == Verb::Acquire
-                && request.wait.is_none()
-                && request.keys.len() == 1
-                && event.outcome(0) == Some(Outcome::No)
-        });
-        refused
-            .filter(|event| !is_taken(event))
-            .map(|event| (event.ended, format!("refused, and nobody holds it: {event}")))
-            .collect()
+    fn refusals_while_free(&self) -> Vec<Violation> {
+        let mut maybe_busy = self.possible_holds.clone();
+        maybe_busy.extend(self.holds.iter().map(|hold| hold.possibly_on_server()));
+        maybe_busy.extend(self.waits().map(Interval::of));
+        let maybe_busy = merge(maybe_busy);
+
+        let mut violations = Vec::new();
+        for refusal in self.events.iter().filter(|event| is_immediate_refusal(event)) {
+            let next = maybe_busy.partition_point(|busy| busy.end < refusal.sent);
+            let is_justified = maybe_busy.get(next).is_some_and(|busy| busy.start <= refusal.ended);
+
+            if !is_justified {
+                let what = format!("refused while the lock was free: {refusal}");
+                violations.push(Violation::new(self.name, refusal.ended, what));
+            }
+        }
+
+        violations
     }
 
-    /// Finds FIFO violations: a waiter was seen in the queue, and a request sent after that was granted first.
-    fn passed(&self, history: &History) -> Wrong {
-        let mut later: Vec<&Hold> = self.holds.clone();
-        later.sort_by_key(|hold| hold.asked);
-        // For each suffix of `later`: the lowest token and the earliest reply.
-        let mut first: Vec<(i64, At)> = vec![(i64::MAX, At::MAX); later.len() + 1];
-        for (index, hold) in later.iter().enumerate().rev() {
-            first[index] = (first[index + 1].0.min(hold.fence), first[index + 1].1.min(hold.from));
+    /// Finds FIFO violations: LOCK.WAITERS showed a waiter, and a request sent after that was granted first.
+    fn fifo_violations(&self, history: &History) -> Vec<Violation> {
+        let grants = GrantsByRequestTime::new(&self.holds);
+
+        let mut waits_by_owner: HashMap<&str, Vec<&Event>> = HashMap::new();
+        for wait in self.waits() {
+            waits_by_owner.entry(&wait.request.owner).or_default().push(wait);
         }
-        let mut waits: HashMap<&str, Vec<&Event>> = HashMap::new();
-        for event in self.events.iter().filter(|event| event.request.takes() && event.request.wait.is_some())
-        {
-            waits.entry(&event.request.owner).or_default().push(event);
-        }
-        let mut wrong = Vec::new();
-        for look in self.events.iter().filter(|event| event.request.verb == Verb::Waiters) {
-            let Some(Reply::Array(line)) = &look.reply else { continue };
-            let (fence, answer) = first[later.partition_point(|hold| hold.asked <= look.ended)];
-            for owner in line.iter().map(|waiter| String::from_utf8_lossy(waiter.field("owner").bytes())) {
-                let all = waits.get(&*owner).into_iter().flatten();
-                for wait in all.filter(|wait| wait.sent <= look.ended && look.sent <= wait.ended) {
-                    let end = wait.sent + Duration::from_millis(wait.request.wait.unwrap_or(0));
-                    let is_passed = match wait.outcome(0) {
-                        Some(Outcome::Held(own)) => fence < own,
-                        // A queue does not move with its slot. A wait may time out before the old node redirects it.
-                        Some(Outcome::No) => {
-                            answer < end.saturating_sub(ROUNDING) && !history.moves_slot_during(wait)
-                        }
-                        _ => false,
-                    };
-                    if is_passed {
-                        wrong
-                            .push((wait.ended, format!("passed by a later request (token {fence}): {wait}")));
-                    }
+
+        let mut violations = Vec::new();
+        for query in self.requests(Verb::Waiters) {
+            let later = grants.first_requested_after(query.ended);
+
+            for wait in waits_shown_by(query, &waits_by_owner) {
+                if is_overtaken(wait, later, history) {
+                    let what = format!("overtaken by a later request (token {}): {wait}", later.fence);
+                    violations.push(Violation::new(self.name, wait.ended, what));
                 }
             }
         }
-        wrong.dedup();
-        wrong
+
+        // Several queries can show the same wait.
+        violations.dedup();
+        violations
     }
 
-    /// Finds missed hand-offs: a request kept waiting while the lock was free for longer than [`HANDED_OFF`].
-    fn left_free(&self) -> Wrong {
-        let waits = |event: &&&Event| event.request.takes() && event.request.wait.is_some();
-        let several = |event: &&&Event| event.request.keys.len() > 1;
+    /// Finds missed hand-offs: a request kept waiting while the lock was free for longer than [`MAX_HAND_OFF_DELAY`].
+    fn missed_hand_offs(&self) -> Vec<Violation> {
+        let (multi_key_waits, single_key_waits): (Vec<&Event>, Vec<&Event>) =
+            self.waits().partition(|wait| wait.request.keys.len() > 1);
+
+        let mut maybe_busy = self.possible_holds.clone();
+        maybe_busy
+            .extend(self.holds.iter().map(|hold| Interval { start: hold.valid_from, end: hold.latest_end }));
         // A multi-key waiter reserves this key while it waits for the others.
-        let blocks = self.events.iter().filter(waits).filter(several).map(|event| (event.sent, event.ended));
-        let taken = self.holds.iter().map(|hold| (hold.from, hold.last));
-        let taken = merged(taken.chain(self.doubts.iter().copied()).chain(blocks).collect());
-        let mut wrong = Vec::new();
-        for wait in self.events.iter().filter(waits).filter(|event| !several(event)) {
-            let mut free = wait.sent;
-            let within = taken.iter().filter(|(first, last)| *last > wait.sent && *first < wait.ended);
-            for (first, last) in within.copied().chain([(wait.ended, wait.ended)]) {
-                if first.saturating_sub(free) > HANDED_OFF {
-                    wrong.push((first, format!("nobody holds it from {free:?} to {first:?}: {wait}")));
+        maybe_busy.extend(multi_key_waits.into_iter().map(Interval::of));
+        let maybe_busy = merge(maybe_busy);
+
+        let mut violations = Vec::new();
+        for wait in single_key_waits {
+            for Interval { start, end } in free_intervals_during(wait, &maybe_busy) {
+                if end.saturating_sub(start) > MAX_HAND_OFF_DELAY {
+                    let what = format!("no hand-off, although free from {start:?} to {end:?}: {wait}");
+                    violations.push(Violation::new(self.name, end, what));
                 }
-                free = free.max(last);
             }
         }
-        wrong
+
+        violations
     }
 
     /// Finds LOCK.INFO replies that omit a valid lease, or show one that has ended.
-    fn unseen(&self) -> Wrong {
-        let mut wrong = Vec::new();
-        for look in self.events.iter().filter(|event| event.request.verb == Verb::Info) {
-            let Some(reply) = look.reply.as_ref().filter(|reply| !reply.is_error()) else { continue };
-            let seen = LockInfo::read(reply).map_or_else(Vec::new, |info| info.holders);
-            let runs = |hold: &&&Hold| hold.from <= look.sent && look.ended < hold.until;
-            for hold in self.holds.iter().filter(runs) {
-                if !seen.iter().any(|holder| holder.owner == hold.owner.as_bytes()) {
-                    wrong.push((look.ended, format!("not seen: {hold} in {look}")));
-                }
-            }
-            for holder in &seen {
-                let may = |hold: &&Hold| {
-                    hold.owner.as_bytes() == holder.owner
-                        && hold.asked <= look.ended
-                        && look.sent <= hold.last
-                };
-                let doubt = |(first, last): &(At, At)| *first <= look.ended && look.sent <= *last;
-                if !self.holds.iter().any(may) && !self.doubts.iter().any(doubt) {
-                    wrong
-                        .push((look.ended, format!("it holds no longer, and is seen: {holder:?} in {look}")));
-                }
+    fn wrong_info_replies(&self) -> Vec<Violation> {
+        let mut violations = Vec::new();
+
+        for query in self.requests(Verb::Info) {
+            let Some(reply) = query.reply.as_ref().filter(|reply| !reply.is_error()) else { continue };
+            let shown = LockInfo::read(reply).map_or_else(Vec::new, |info| info.holders);
+
+            violations.extend(self.omitted_holders(query, &shown));
+            violations.extend(self.stale_holders(query, &shown));
+        }
+
+        violations
+    }
+
+    /// Finds holds that were valid during the whole of a LOCK.INFO, and are missing from its reply.
+    fn omitted_holders(&self, query: &Event, shown: &[Holder]) -> Vec<Violation> {
+        let mut violations = Vec::new();
+
+        for hold in &self.holds {
+            let was_valid = hold.valid_from <= query.sent && query.ended < hold.valid_until;
+            let is_shown = || shown.iter().any(|holder| holder.owner == hold.owner.as_bytes());
+
+            if was_valid && !is_shown() {
+                let what = format!("LOCK.INFO omits a holder: {hold} in {query}");
+                violations.push(Violation::new(self.name, query.ended, what));
             }
         }
-        wrong
+
+        violations
+    }
+
+    /// Finds holders in a reply of LOCK.INFO that can't have had a lease at any time during that request.
+    fn stale_holders(&self, query: &Event, shown: &[Holder]) -> Vec<Violation> {
+        let during_query = Interval::of(query);
+        let mut violations = Vec::new();
+
+        for holder in shown {
+            let mut own_holds = self.holds.iter().filter(|hold| hold.owner.as_bytes() == holder.owner);
+            let may_hold = own_holds.any(|hold| hold.possibly_on_server().overlaps(during_query))
+                || self.possible_holds.iter().any(|possible| possible.overlaps(during_query));
+
+            if !may_hold {
+                let what = format!("LOCK.INFO shows a stale holder: {holder:?} in {query}");
+                violations.push(Violation::new(self.name, query.ended, what));
+            }
+        }
+
+        violations
+    }
+
+    fn requests(&self, verb: Verb) -> impl Iterator<Item = &Event> {
+        self.events.iter().copied().filter(move |event| event.request.verb == verb)
+    }
+
+    /// The acquisitions and reentries with WAIT.
+    fn waits(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter().copied().filter(|event| event.request.takes() && event.request.wait.is_some())
     }
 }
 
-/// Sorts intervals, and merges those that overlap or touch.
-fn merged(mut stretches: Vec<(At, At)>) -> Vec<(At, At)> {
-    stretches.sort();
-    let mut merged: Vec<(At, At)> = Vec::new();
-    for (first, last) in stretches {
-        match merged.last_mut() {
-            Some(before) if first <= before.1 => before.1 = before.1.max(last),
-            _ => merged.push((first, last)),
+/// Finds grants whose token does not exceed one that was returned before their request was sent.
+fn token_order_violations(key: &str, holds: &[&Hold]) -> Vec<Violation> {
+    let mut by_request_time = holds.to_vec();
+    by_request_time.sort_by_key(|hold| hold.requested_at);
+
+    let mut by_reply_time = holds.to_vec();
+    by_reply_time.sort_by_key(|hold| hold.valid_from);
+    let mut replies = by_reply_time.into_iter().peekable();
+
+    let mut highest: Option<&Hold> = None;
+    let mut violations = Vec::new();
+
+    for hold in by_request_time {
+        while let Some(earlier) = replies.next_if(|earlier| earlier.valid_from < hold.requested_at) {
+            if highest.is_none_or(|highest| highest.fence < earlier.fence) {
+                highest = Some(earlier);
+            }
+        }
+
+        if let Some(earlier) = highest.filter(|earlier| earlier.fence >= hold.fence) {
+            let what = format!("the token does not increase: {earlier} and then {hold}");
+            violations.push(Violation::new(key, hold.valid_from, what));
         }
     }
-    merged
+
+    violations
+}
+
+/// Finds a timeout or an `ERR` reply that no injected fault explains.
+fn unexplained_failure(event: &Event, history: &History, promises: Promises) -> Option<Violation> {
+    // A promoted replica may have the lease, but lack a nested hold.
+    let is_explained = |text: &str| !promises.is_durable && text.starts_with("ERR HOLD does not fit");
+    let is_unexplained_error =
+        matches!(&event.reply, Some(Reply::Error(text)) if text.starts_with("ERR ") && !is_explained(text));
+
+    let what = if event.ignored && !history.is_stopped_at_end_of(event) {
+        "no answer"
+    } else if is_unexplained_error {
+        "an error that nothing explains"
+    } else {
+        return None;
+    };
+
+    let key = event.request.keys.first().map_or("", String::as_str);
+    Some(Violation::new(key, event.ended, format!("{what}: {event}")))
+}
+
+/// Whether these holds together have more permits than one of them allows.
+fn exceed_a_limit(holds: &[&Hold]) -> bool {
+    let permits: u32 = holds.iter().map(|hold| hold.permits).sum();
+
+    holds.iter().any(|hold| match hold.mode {
+        Mode::Exclusive => permits > 1,
+        Mode::Shared(Some(limit)) => permits > limit,
+        Mode::Shared(None) => false,
+    })
+}
+
+/// Whether a LOCK.ACQUIRE without WAIT got null. A multi-key request may have been refused because of another key.
+fn is_immediate_refusal(event: &Event) -> bool {
+    let request = &event.request;
+
+    request.verb == Verb::Acquire
+        && request.wait.is_none()
+        && request.keys.len() == 1
+        && event.outcome(0) == Some(Outcome::No)
+}
+
+/// The requests of the owners in a reply of LOCK.WAITERS that were in progress during that query.
+fn waits_shown_by<'h>(query: &Event, waits_by_owner: &HashMap<&str, Vec<&'h Event>>) -> Vec<&'h Event> {
+    let Some(Reply::Array(queue)) = &query.reply else { return Vec::new() };
+    let mut shown = Vec::new();
+
+    for waiter in queue {
+        let owner = String::from_utf8_lossy(waiter.field("owner").bytes());
+        let waits = waits_by_owner.get(&*owner).into_iter().flatten().copied();
+        shown.extend(waits.filter(|wait| Interval::of(wait).overlaps(Interval::of(query))));
+    }
+
+    shown
+}
+
+/// Whether a later request was granted while `wait` was still queued.
+fn is_overtaken(wait: &Event, later: FirstGrant, history: &History) -> bool {
+    match wait.outcome(0) {
+        // Tokens show the order of two grants, even if their replies arrive in the other order.
+        Some(Outcome::Held(fence)) => later.fence < fence,
+
+        Some(Outcome::No) => {
+            let timeout = wait.sent + Duration::from_millis(wait.request.wait.unwrap_or(0));
+
+            // A queue does not move with its slot. A wait may time out before the old node redirects it.
+            later.replied_at < timeout.saturating_sub(ROUNDING) && !history.moves_slot_during(wait)
+        }
+
+        _ => false,
+    }
+}
+
+/// The gaps between the sorted intervals of `maybe_busy` while a request waited. A gap may be empty.
+fn free_intervals_during(wait: &Event, maybe_busy: &[Interval]) -> Vec<Interval> {
+    let mut gaps = Vec::new();
+    let mut free_since = wait.sent;
+
+    for busy in maybe_busy.iter().filter(|busy| busy.end > wait.sent && busy.start < wait.ended) {
+        gaps.push(Interval { start: free_since, end: busy.start });
+        free_since = free_since.max(busy.end);
+    }
+
+    gaps.push(Interval { start: free_since, end: wait.ended });
+    gaps
+}
+
+/// The lowest token and the earliest reply among some grants.
+#[derive(Clone, Copy)]
+struct FirstGrant {
+    fence: i64,
+    replied_at: At,
+}
+
+impl FirstGrant {
+    /// The value for no grants, which overtakes nobody.
+    const NONE: Self = Self { fence: i64::MAX, replied_at: At::MAX };
+}
+
+/// An index of a key's grants. Without it, the FIFO check would scan all grants for each LOCK.WAITERS.
+struct GrantsByRequestTime<'h> {
+    holds: Vec<&'h Hold>,
+    /// The entry at `index` summarizes `holds[index..]`.
+    first_from: Vec<FirstGrant>,
+}
+
+impl<'h> GrantsByRequestTime<'h> {
+    fn new(holds: &[&'h Hold]) -> Self {
+        let mut holds = holds.to_vec();
+        holds.sort_by_key(|hold| hold.requested_at);
+
+        let mut first_from = vec![FirstGrant::NONE; holds.len() + 1];
+        for (index, hold) in holds.iter().enumerate().rev() {
+            let rest = first_from[index + 1];
+            first_from[index] = FirstGrant {
+                fence: rest.fence.min(hold.fence),
+                replied_at: rest.replied_at.min(hold.valid_from),
+            };
+        }
+
+        Self { holds, first_from }
+    }
+
+    fn first_requested_after(&self, time: At) -> FirstGrant {
+        self.first_from[self.holds.partition_point(|hold| hold.requested_at <= time)]
+    }
 }

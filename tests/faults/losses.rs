@@ -12,8 +12,9 @@ use redislock_testkit::Server;
 
 use crate::group::order;
 use crate::history::{At, Event, History, Outcome, Sample};
-use crate::judge::{Promises, Violation};
+use crate::promises::Promises;
 use crate::stage::Stage;
+use crate::violation::Violation;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 

@@ -7,16 +7,19 @@ mod group;
 mod guardian;
 mod history;
 mod holds;
+mod interval;
 mod judge;
 mod losses;
 mod mailbox;
 mod plan;
+mod promises;
 mod receipts;
 mod run;
 mod stage;
 mod trouble;
 mod upheaval;
 mod user;
+mod violation;
 mod world;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -92,7 +95,7 @@ mod planted {
     use std::process::Command;
 
     use crate::SHORT;
-    use crate::judge::Promises;
+    use crate::promises::Promises;
     use crate::plan::Kind;
     use crate::run::find;
     use crate::world::{self, World};

@@ -47,9 +47,9 @@ pub(crate) fn may_overlap(
 
     events
         .iter()
-        .filter(|event| event.request.owner == earlier.owner && event.ended <= later.from)
+        .filter(|event| event.request.owner == earlier.owner && event.ended <= later.valid_from)
         .filter(|event| matches!(event.outcome(0), Some(Outcome::Held(_))))
-        .all(|lease| protected_until(lease) <= later.from)
+        .all(|lease| protected_until(lease) <= later.valid_from)
 }
 
 /// The latest receipt of `earlier` at the server that granted `later`, in microseconds.

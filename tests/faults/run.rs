@@ -8,14 +8,15 @@ use redislock_testkit::{Client, Reply, Version, cmd};
 
 use crate::guardian::Guardian;
 use crate::history::History;
-use crate::judge::{Violation, allowed_overlaps, judge};
+use crate::upheaval;
+use crate::judge::{allowed_overlaps, judge};
 use crate::losses;
 use crate::plan::{self, Fault};
 use crate::stage::Stage;
-use crate::upheaval;
 use crate::user::keeper::Keeper;
 use crate::user::redlock::RedlockUser;
 use crate::user::{KEYS, User};
+use crate::violation::Violation;
 use crate::world::{Shape, World};
 
 const USERS: usize = 48;

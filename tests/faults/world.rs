@@ -6,8 +6,8 @@ use redislock_testkit::{Builder, Clock, Cluster, Fsync, Server, Version, variant
 
 use crate::group::{Group, Manager};
 use crate::holds::LINGER;
-use crate::judge::Promises;
 use crate::plan::Kind::{self, Clock as Step, *};
+use crate::promises::Promises;
 use crate::stage::Servers;
 use crate::user::{MAX_TTL, QUARANTINE_TIME};
 
@@ -84,7 +84,7 @@ pub(crate) fn one_server_that_forgets() -> World {
         shape: Shape::One,
         settings: |builder| builder.module_args(["max-ttl", "600", "quarantine", "yes"]),
         kinds: &[Kill, Stop, Cut, Slow, HalfOpen],
-        promises: Promises { keeps: false, ..ALL },
+        promises: Promises { is_durable: false, ..ALL },
         planted: None,
         has_setting: false,
         syncs_long_leases: false,
@@ -100,7 +100,7 @@ pub(crate) fn failover() -> World {
         settings: |builder| builder,
         kinds: &[Failover, Evict, Cut, Slow, HalfOpen],
         // LOCK.INFO may still go to the old primary.
-        promises: Promises { shows: false, transfer_delay: LINGER, ..ALL },
+        promises: Promises { has_current_info: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
         syncs_long_leases: false,
@@ -115,7 +115,7 @@ pub(crate) fn promotion() -> World {
         shape: Shape::Replicated,
         settings: |builder| builder.module_args(["max-ttl", "600", "quarantine", "yes"]),
         kinds: &[Promote, Sentinel, Stop, Evict, Cut, Slow, HalfOpen],
-        promises: Promises { keeps: false, shows: false, transfer_delay: LINGER, ..ALL },
+        promises: Promises { is_durable: false, has_current_info: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
         syncs_long_leases: false,
@@ -130,7 +130,7 @@ pub(crate) fn cluster() -> World {
         shape: Shape::Cluster,
         settings: |builder| builder,
         kinds: &[MoveSlot, MoveSlotAtomically, Cut, Slow, HalfOpen],
-        promises: Promises { one_counter: false, shows: false, transfer_delay: LINGER, ..ALL },
+        promises: Promises { one_counter: false, has_current_info: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
         syncs_long_leases: false,
@@ -145,7 +145,7 @@ pub(crate) fn majority_that_forgets() -> World {
         shape: Shape::Voting(3),
         settings: |builder| builder.module_args(["max-ttl", "600", "quarantine", "yes"]),
         kinds: &[Kill, Stop, Cut, Slow, HalfOpen, Partition],
-        promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
+        promises: Promises { is_durable: false, has_current_info: false, one_counter: false, ..ALL },
         planted: None,
         has_setting: false,
         syncs_long_leases: false,
@@ -165,7 +165,7 @@ pub(crate) fn majority_without_a_common_clock() -> World {
         shape: Shape::Voting(5),
         settings: |builder| builder,
         kinds: &[Stop, Step, Cut, Slow, HalfOpen, Partition],
-        promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
+        promises: Promises { is_durable: false, has_current_info: false, one_counter: false, ..ALL },
         planted: None,
         has_setting: false,
         syncs_long_leases: false,
@@ -207,8 +207,8 @@ pub(crate) fn replicas_promoted_by_hand() -> World {
         settings: |builder| builder,
         kinds: GROUP_FAULTS,
         promises: Promises {
-            keeps: false,
-            shows: false,
+            is_durable: false,
+            has_current_info: false,
             one_primary: false,
             quarantine_time: Duration::from_millis(QUARANTINE_TIME),
             ..ALL
