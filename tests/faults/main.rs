@@ -7,6 +7,8 @@ mod group;
 mod guardian;
 mod history;
 mod holds;
+mod inject;
+mod inject_group;
 mod interval;
 mod judge;
 mod losses;
@@ -16,8 +18,6 @@ mod promises;
 mod receipts;
 mod run;
 mod stage;
-mod trouble;
-mod upheaval;
 mod user;
 mod violation;
 mod world;
@@ -95,8 +95,8 @@ mod planted {
     use std::process::Command;
 
     use crate::SHORT;
-    use crate::promises::Promises;
     use crate::plan::Kind;
+    use crate::promises::Promises;
     use crate::run::find;
     use crate::world::{self, World};
     use redislock_testkit::{Builder, module_path, variant};

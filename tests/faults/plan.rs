@@ -84,13 +84,52 @@ pub(crate) struct Fault {
     pub(crate) lasts: Duration,
     pub(crate) kind: Kind,
     /// The seed for this fault's random choices, such as its target.
-    pub(crate) dice: u64,
+    pub(crate) seed: u64,
 }
 
 impl Fault {
-    /// Returns a repeatable random number below `count`. Use a different `question` for each independent choice.
-    pub(crate) fn pick(&self, question: u64, count: usize) -> usize {
-        Rng::with_seed(self.dice ^ question).usize(..count)
+    /// Returns a random number below `count`. The same fault always gives the same number for the same choice.
+    pub(crate) fn pick(&self, choice: Choice, count: usize) -> usize {
+        Rng::with_seed(self.seed ^ choice.stream()).usize(..count)
+    }
+}
+
+/// A random choice within a fault.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Choice {
+    Server,
+    FreeDiskSpace,
+    EvictionPolicy,
+    ClockStepMagnitude,
+    ClockStepFactor,
+    ClockStepDirection,
+    MigratedKey,
+    MigrationTarget,
+    Replica,
+    RestartedMember,
+    LaggingReplicas,
+    ReplicasFollowEarly,
+    NewcomerSyncsLate,
+    PrimaryCrashes,
+    AwaitsRecovery,
+}
+
+impl Choice {
+    /// Choices of the same fault need different streams to be independent. To change a number changes what the fixed
+    /// seeds of the worlds do.
+    fn stream(self) -> u64 {
+        match self {
+            Self::Server => 0,
+            Self::FreeDiskSpace
+            | Self::EvictionPolicy
+            | Self::ClockStepMagnitude
+            | Self::MigratedKey
+            | Self::Replica => 1,
+            Self::ClockStepFactor | Self::MigrationTarget | Self::RestartedMember => 2,
+            Self::ClockStepDirection | Self::LaggingReplicas | Self::NewcomerSyncsLate => 3,
+            Self::ReplicasFollowEarly | Self::PrimaryCrashes => 4,
+            Self::AwaitsRecovery => 5,
+        }
     }
 }
 
@@ -110,7 +149,7 @@ pub(crate) fn draw(seed: u64, kinds: &[Kind], length: Duration) -> Vec<Fault> {
         let mut at = Duration::from_millis(rng.u64(300..900));
         while let Some(kind) = rng.choice(&kinds).filter(|_| at < length) {
             let lasts = Duration::from_millis(rng.u64(10..1_200));
-            plan.push(Fault { at, lasts, kind: **kind, dice: rng.u64(..) });
+            plan.push(Fault { at, lasts, kind: **kind, seed: rng.u64(..) });
             at += lasts + Duration::from_millis(rng.u64(100..900));
         }
     }

@@ -8,7 +8,7 @@ use redislock_testkit::{Client, Reply, Version, cmd};
 
 use crate::guardian::Guardian;
 use crate::history::History;
-use crate::upheaval;
+use crate::inject_group;
 use crate::judge::{allowed_overlaps, judge};
 use crate::losses;
 use crate::plan::{self, Fault};
@@ -162,8 +162,8 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
             })
         };
         let users: Vec<_> = (0..count).map(begin).collect();
-        scope.spawn(|| stage.trouble(&small));
-        scope.spawn(|| stage.trouble(&others));
+        scope.spawn(|| stage.inject_all(&small));
+        scope.spawn(|| stage.inject_all(&others));
 
         let observed = if world.syncs_long_leases { stage.servers() } else { &[] };
         let observers: Vec<_> =
@@ -178,7 +178,7 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
     });
     events.sort_by_key(|event| event.sent);
     if let Some(group) = stage.group() {
-        upheaval::settle(&stage, group);
+        inject_group::settle(&stage, group);
     }
     let left = left_over(&stage);
     let history = History { events, faults: stage.take_log(), samples };

@@ -10,8 +10,8 @@ use redislock_testkit::{Clock, Cluster, Proxy, Server};
 
 use crate::group::Group;
 use crate::history::At;
+use crate::inject::inject;
 use crate::plan::Fault;
-use crate::trouble;
 
 /// The servers, by topology.
 #[derive(Debug)]
@@ -134,7 +134,7 @@ impl Stage {
     }
 
     /// Injects each fault at its scheduled time.
-    pub(crate) fn trouble(&self, plan: &[&Fault]) {
+    pub(crate) fn inject_all(&self, plan: &[&Fault]) {
         for fault in plan {
             thread::sleep(fault.at.saturating_sub(self.now()));
 
@@ -144,7 +144,7 @@ impl Stage {
             }
 
             self.note(format!("{fault}: begins"));
-            trouble::cause(self, fault);
+            inject(self, fault);
             self.note(format!("{:?}: over", fault.kind));
         }
     }
