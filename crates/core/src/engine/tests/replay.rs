@@ -1,7 +1,7 @@
 //! Replicated records: a record overrides whatever the lock had, and applying it twice changes nothing.
 
+use super::convert::key;
 use super::memory::Memory;
-use super::world::key;
 use crate::engine::Engine;
 use crate::fence::Fence;
 use crate::lock::{Change, Holds, Lease, Limit, Mode};
