@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::client::Habit;
+use super::client::Workload;
 use super::seeds;
-use super::world::{Faults, History, Trouble, World};
+use super::world::{EnabledFaults, Fault, History, World};
 
-const HABIT: Habit = Habit::Steady { hold: Duration::from_millis(2) };
+const WORKLOAD: Workload = Workload::Steady { hold: Duration::from_millis(2) };
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -23,22 +23,17 @@ struct Bounds {
     turns: f64,
 }
 
-fn check(
-    what: &str,
-    (nodes, clients): (usize, usize),
-    troubles: &[(u64, Trouble)],
-    bounds: Bounds,
-) -> History {
+fn check(what: &str, (nodes, clients): (usize, usize), faults: &[(u64, Fault)], bounds: Bounds) -> History {
     let length = ms(if what == TWO_ORDERS { 10_000 } else { 4000 });
     let mut last = History::default();
     for seed in seeds(1) {
-        let world = World::new(nodes, clients, HABIT, Faults::NONE, seed);
+        let world = World::new(nodes, clients, WORKLOAD, EnabledFaults::NONE, seed);
         let world = match what {
             TWO_ORDERS => world.with_two_orders(),
             THREE_SPELLINGS => world.with_three_spellings(),
             _ => world,
         };
-        let world = troubles.iter().fold(world, |world, (at, trouble)| world.with(ms(*at), *trouble));
+        let world = faults.iter().fold(world, |world, (at, fault)| world.with(ms(*at), *fault));
         let history = world.run(length / 2);
         let (gap, wait) = (history.longest_gap, history.longest_wait);
         let turn = length.div_f64(history.wins as f64) * clients as u32;
@@ -71,9 +66,9 @@ fn without_faults_all_get_their_turn() {
 fn a_node_that_hangs_and_returns_costs_little() {
     for nodes in [3, 5] {
         for clients in [2, 50] {
-            let hang = |node| Trouble::Hang { node, length: ms(500) };
-            let troubles = [(500, hang(0)), (1300, hang(1)), (2100, hang(0)), (2900, hang(nodes - 1))];
-            check("hangs", (nodes, clients), &troubles, Bounds { gap: 400, turns: 8.0 });
+            let hang = |node| Fault::Hang { node, length: ms(500) };
+            let faults = [(500, hang(0)), (1300, hang(1)), (2100, hang(0)), (2900, hang(nodes - 1))];
+            check("hangs", (nodes, clients), &faults, Bounds { gap: 400, turns: 8.0 });
         }
     }
 }
@@ -82,8 +77,8 @@ fn a_node_that_hangs_and_returns_costs_little() {
 fn a_node_that_stays_away_costs_little() {
     for nodes in [3, 5] {
         for clients in [2, 50] {
-            let troubles = [(1000, Trouble::Die { node: 0 })];
-            check("dies", (nodes, clients), &troubles, Bounds { gap: 400, turns: 8.0 });
+            let faults = [(1000, Fault::Die { node: 0 })];
+            check("dies", (nodes, clients), &faults, Bounds { gap: 400, turns: 8.0 });
         }
     }
 }
@@ -94,10 +89,9 @@ fn a_node_that_stays_away_costs_little() {
 fn groups_that_reach_different_nodes_all_get_their_turn() {
     for nodes in [3, 5] {
         for clients in [2, 20] {
-            let cut =
-                |client| Trouble::Cut { client, node: if client < clients / 2 { 0 } else { nodes - 1 } };
-            let troubles: Vec<_> = (0..clients).map(|client| (0, cut(client))).collect();
-            check("groups", (nodes, clients), &troubles, Bounds { gap: 400, turns: 12.0 });
+            let cut = |client| Fault::Cut { client, node: if client < clients / 2 { 0 } else { nodes - 1 } };
+            let faults: Vec<_> = (0..clients).map(|client| (0, cut(client))).collect();
+            check("groups", (nodes, clients), &faults, Bounds { gap: 400, turns: 12.0 });
         }
     }
 }
@@ -122,36 +116,36 @@ fn three_spellings_of_the_nodes_cost_nothing() {
 }
 
 /// Three clients that hold the lock for half a second each, and one fault while two of them wait.
-fn with_one_trouble(trouble: Trouble) -> History {
-    let world = World::new(1, 3, Habit::Steady { hold: ms(500) }, Faults::NONE, 0);
-    let history = world.with(ms(250), trouble).run(ms(20_000));
-    assert_eq!(history.violations, Vec::<String>::new(), "{trouble:?}");
+fn with_one_fault(fault: Fault) -> History {
+    let world = World::new(1, 3, Workload::Steady { hold: ms(500) }, EnabledFaults::NONE, 0);
+    let history = world.with(ms(250), fault).run(ms(20_000));
+    assert_eq!(history.violations, Vec::<String>::new(), "{fault:?}");
     history
 }
 
 #[test]
 fn a_hand_off_on_one_node_needs_no_renewal_and_no_blocked_request() {
-    let history = World::new(1, 20, HABIT, Faults::NONE, 0).run(ms(1000));
+    let history = World::new(1, 20, WORKLOAD, EnabledFaults::NONE, 0).run(ms(1000));
     assert!(history.mailbox_waits > 100, "{history:?}");
     assert_eq!((history.renewals, history.blocking_waits), (0, 0));
 }
 
 #[test]
 fn a_forgotten_reader_is_replaced_before_its_mailbox_expires() {
-    let history = with_one_trouble(Trouble::ForgetWaits);
+    let history = with_one_fault(Fault::ForgetWaits);
     assert!(history.starved.is_empty(), "{history:?}");
     assert!((ms(3000)..ms(5000)).contains(&history.longest_wait), "{history:?}");
 }
 
 #[test]
 fn waiters_of_an_expired_mailbox_ask_again_at_once() {
-    let history = with_one_trouble(Trouble::ExpireMailboxes { node: 0 });
+    let history = with_one_fault(Fault::ExpireMailboxes { node: 0 });
     assert!(history.starved.is_empty() && history.longest_gap < ms(50), "{history:?}");
 }
 
 #[test]
 fn a_waiter_that_vanishes_delays_the_queue_once() {
-    let history = with_one_trouble(Trouble::Vanish { client: 2 });
+    let history = with_one_fault(Fault::Vanish { client: 2 });
     assert_eq!(history.starved, [2]);
     assert!(history.wins > 70, "{history:?}");
 }
@@ -159,8 +153,8 @@ fn a_waiter_that_vanishes_delays_the_queue_once() {
 #[test]
 fn a_holder_outlasts_a_forgotten_connection() {
     for seed in seeds(5) {
-        let world = World::new(1, 1, Habit::Steady { hold: ms(10_000) }, Faults::NONE, seed);
-        let history = world.with(ms(250), Trouble::ForgetConnections).run(ms(10_000));
+        let world = World::new(1, 1, Workload::Steady { hold: ms(10_000) }, EnabledFaults::NONE, seed);
+        let history = world.with(ms(250), Fault::ForgetConnections).run(ms(10_000));
         assert!(history.wins > 1 && history.lost == 0, "seed {seed}: {history:?}");
     }
 }
@@ -170,12 +164,12 @@ fn a_holder_outlasts_a_forgotten_connection() {
 #[test]
 fn releases_that_overtake_their_requests_are_caught() {
     let gap = |overtakes: bool, seed| {
-        let world = World::new(5, 1, HABIT, Faults::NONE, seed);
-        let world = if overtakes { world.with(ms(0), Trouble::Overtaking) } else { world };
+        let world = World::new(5, 1, WORKLOAD, EnabledFaults::NONE, seed);
+        let world = if overtakes { world.with(ms(0), Fault::Overtaking) } else { world };
 
         // Such a grant at a minority holds nobody up, until its node is needed for a majority.
-        let world = [3, 4].into_iter().fold(world, |world, node| world.with(ms(400), Trouble::Die { node }));
-        let hang = |world: World, at| world.with(ms(at), Trouble::Hang { node: 0, length: ms(30) });
+        let world = [3, 4].into_iter().fold(world, |world, node| world.with(ms(400), Fault::Die { node }));
+        let hang = |world: World, at| world.with(ms(at), Fault::Hang { node: 0, length: ms(30) });
         (100..2000).step_by(200).fold(world, hang).run(ms(1000)).longest_gap
     };
     assert!((0..3).all(|seed| gap(false, seed) <= ms(400)));
@@ -183,12 +177,12 @@ fn releases_that_overtake_their_requests_are_caught() {
 }
 
 fn six_clients(nodes: usize, seed: u64) -> World {
-    World::new(nodes, 6, Habit::Steady { hold: ms(100) }, Faults::NONE, seed)
+    World::new(nodes, 6, Workload::Steady { hold: ms(100) }, EnabledFaults::NONE, seed)
 }
 
 /// Leaves a lease at one node from the first second on.
 fn with_stale_lease(world: World, node: usize, length: Duration) -> History {
-    let history = world.with(ms(1000), Trouble::StaleLease { node, length }).run(ms(15_000));
+    let history = world.with(ms(1000), Fault::StaleLease { node, length }).run(ms(15_000));
     println!("stale at {node}: {history:?}");
 
     assert_eq!(history.violations, Vec::<String>::new());
@@ -240,7 +234,7 @@ fn nobody_leaves_a_long_queue_that_moves() {
     for seed in seeds(1) {
         // A hold of 745 ms is in step with the probes.
         for (hold, is_denied) in [(60, false), (60, true), (745, false)] {
-            let world = World::new(3, 40, Habit::Steady { hold: ms(hold) }, Faults::NONE, seed);
+            let world = World::new(3, 40, Workload::Steady { hold: ms(hold) }, EnabledFaults::NONE, seed);
             let history = world.with_info_denied(is_denied).run(ms(3000));
             assert!(history.longest_wait > ms(2000) && history.stale_queues == 0, "seed {seed}: {history:?}");
         }
@@ -250,8 +244,8 @@ fn nobody_leaves_a_long_queue_that_moves() {
 #[test]
 fn a_probe_that_shows_the_grant_of_a_dead_waiter_delays_the_queue_by_two_seconds_at_most() {
     for seed in seeds(1) {
-        let world = World::new(3, 4, Habit::Steady { hold: ms(500) }, Faults::NONE, seed);
-        let history = world.with(ms(250), Trouble::Vanish { client: 2 }).run(ms(8000));
+        let world = World::new(3, 4, Workload::Steady { hold: ms(500) }, EnabledFaults::NONE, seed);
+        let history = world.with(ms(250), Fault::Vanish { client: 2 }).run(ms(8000));
         assert!(history.starved == [2] && history.longest_gap < ms(2100), "seed {seed}: {history:?}");
     }
 }
@@ -259,8 +253,8 @@ fn a_probe_that_shows_the_grant_of_a_dead_waiter_delays_the_queue_by_two_seconds
 #[test]
 fn a_distant_node_slows_hand_offs_only_if_it_is_the_first() {
     let grants = |node| {
-        let trouble = Trouble::Distance { node, round_trip: ms(40) };
-        let history = World::new(5, 10, HABIT, Faults::NONE, 0).with(ms(0), trouble).run(ms(2000));
+        let fault = Fault::Distance { node, round_trip: ms(40) };
+        let history = World::new(5, 10, WORKLOAD, EnabledFaults::NONE, 0).with(ms(0), fault).run(ms(2000));
         println!("node {node} is distant: {history:?}");
 
         assert!(history.violations.is_empty() && history.starved.is_empty(), "{history:?}");
