@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::TIMEOUT;
+use fastrand::Rng;
 use redislock_testkit::{
     Client, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, on_every_server,
 };
@@ -43,22 +44,17 @@ fn fences_rise(grants: &Grants) {
 struct Contender<'a> {
     client: Client,
     owner: String,
-    seed: u64,
+    rng: Rng,
     history: &'a HistoryChecker,
     grants: &'a Grants,
 }
 
 impl Contender<'_> {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.seed >> 33) % sides
-    }
-
     fn round(&mut self, keys: u64, shares: bool) {
-        let key = format!("key-{}", self.roll(keys));
-        let shared = shares && self.roll(3) > 0;
+        let key = format!("key-{}", self.rng.u64(..keys));
+        let shared = shares && self.rng.u64(..3) > 0;
         // Short leases expire in the middle of things; long ones are given back.
-        let ttl = if self.roll(2) == 0 { 5 + self.roll(20) } else { 600_000 };
+        let ttl = if self.rng.bool() { self.rng.u64(5..25) } else { 600_000 };
         let asked = Instant::now();
         let reply = match shared {
             true => cmd!(self.client, "LOCK.ACQUIRE", key, self.owner, ttl, "SHARED"),
@@ -76,17 +72,17 @@ impl Contender<'_> {
         let mode = if shared { Mode::Shared } else { Mode::Exclusive };
         let valid = |from: Instant| (from + Duration::from_millis(ttl)).checked_sub(margin(ttl)).unwrap();
         let hold = self.history.granted(&key, &self.owner, mode, fence, answered, valid(asked));
-        if self.roll(4) == 0 {
-            thread::sleep(Duration::from_micros(self.roll(3000)));
+        if self.rng.u64(..4) == 0 {
+            thread::sleep(Duration::from_micros(self.rng.u64(..3000)));
         }
-        if self.roll(4) == 0 {
+        if self.rng.u64(..4) == 0 {
             let asked = Instant::now();
             if let Reply::Int(renewed) = cmd!(self.client, "LOCK.RENEW", key, self.owner, ttl) {
                 assert_eq!(renewed, fence, "a renewal is not a grant");
                 self.history.renewed(hold, valid(asked));
             }
         }
-        if ttl == 600_000 || self.roll(2) == 0 {
+        if ttl == 600_000 || self.rng.bool() {
             self.history.released(hold, Instant::now());
             let left = cmd!(self.client, "LOCK.RELEASE", key, self.owner);
             assert!(left == Reply::Int(0) || (left.is_nil() && ttl < 600_000), "{left:?} of {ttl} ms");
@@ -101,8 +97,8 @@ fn contend(server: &Server, keys: u64, shares: bool, time: Duration) {
     thread::scope(|scope| {
         for index in 0..CLIENTS {
             let (client, owner) = (server.connect(), format!("owner-{index}"));
-            let seed = u64::try_from(index).unwrap() * 7919 + keys;
-            let mut contender = Contender { client, owner, seed, history: &history, grants: &grants };
+            let rng = Rng::with_seed(u64::try_from(index).unwrap() * 7919 + keys);
+            let mut contender = Contender { client, owner, rng, history: &history, grants: &grants };
             scope.spawn(move || {
                 // A slow machine gets more time for its grants.
                 while Instant::now() < end
