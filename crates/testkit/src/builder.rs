@@ -247,13 +247,6 @@ impl Builder {
         self
     }
 
-    /// Sets the startup timeout. The default is 30 seconds, or 120 under a wrapper.
-    #[must_use]
-    pub fn start_within(mut self, patience: Duration) -> Self {
-        self.patience = patience;
-        self
-    }
-
     /// Allows panics and crash reports in the log, for tests that cause them on purpose. By default they fail the test.
     #[must_use]
     pub fn allow_bugs(mut self) -> Self {
