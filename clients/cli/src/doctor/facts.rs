@@ -16,6 +16,8 @@ pub(super) struct Facts {
     pub(super) is_node: bool,
     /// Whether Sentinels or a cluster send clients to it.
     pub(super) is_named_as_primary: bool,
+    /// Whether a cluster sends clients to its address for several primaries.
+    pub(super) has_ambiguous_address: bool,
     /// The position of the `--node` that leads to it.
     pub(super) node: usize,
     /// The fields of INFO and CLUSTER INFO. Each module has a field of its own, such as `module:lock`.

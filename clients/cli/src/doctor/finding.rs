@@ -33,13 +33,14 @@ pub(super) enum Severity {
 impl Finding {
     /// Whether a primary with this finding grants no lock now.
     pub(super) fn stops_locks(&self) -> bool {
-        const OUTAGES: [&str; 15] = [
+        const OUTAGES: [&str; 16] = [
             "module",
             "retired",
             "sentinel",
             "twice",
             "role",
             "demoted",
+            "endpoint",
             "loading",
             "cluster",
             "memory",

@@ -12,6 +12,7 @@ pub(super) fn examine(server: &Facts, usage: &Usage) -> Vec<Finding> {
     let findings = [
         loading(server),
         demoted(server),
+        ambiguous_address(server),
         cluster_down(server),
         out_of_memory(server),
         too_few_replicas(server),
@@ -45,6 +46,16 @@ fn demoted(server: &Facts) -> Option<Finding> {
                    seconds. If it lasts longer, somebody has changed the server's role by hand, and the Sentinels or \
                    the cluster must make a failover. Their logs say what prevents it.";
         server.finding("demoted", "the Sentinels or the cluster take this replica for a primary", why, Vec::new())
+    })
+}
+
+/// There is no command to paste, since only the operator knows which addresses clients can reach.
+fn ambiguous_address(server: &Facts) -> Option<Finding> {
+    server.has_ambiguous_address.then(|| {
+        let why = "Clients reach at most one of these primaries, so they can't lock the keys of the others. If the \
+                   cluster names no hosts, clients use the host that they know with each primary's port. Set \
+                   cluster-preferred-endpoint-type to ip or hostname, or let each primary announce a port of its own.";
+        server.finding("endpoint", "the cluster gives several primaries this address", why, Vec::new())
     })
 }
 
