@@ -117,6 +117,27 @@ def test_a_subclass_with_options_gets_all_of_them(make: Callable[..., Any], base
     assert lock.raise_on_release_error is False
 
 
+def test_a_further_parameter_of_a_class_for_redis_py_5_keeps_its_default(make: Callable[..., Any]) -> None:
+    def prefixed(redis, name, timeout, sleep, blocking, blocking_timeout, thread_local, prefix="job:", **options):
+        return f"{prefix}{name}"
+
+    assert make(lock_class=prefixed) == "job:orders:42"
+
+
+def test_a_renamed_last_parameter_gets_its_argument(make: Callable[..., Any]) -> None:
+    def renamed(redis, name, timeout, sleep, blocking, blocking_timeout, thread_local, is_strict=False):
+        return is_strict
+
+    assert make(lock_class=renamed) is True
+
+
+def test_options_include_the_newest_argument(make: Callable[..., Any]) -> None:
+    def reads_options(redis, name, **options):
+        return options["raise_on_release_error"]
+
+    assert make(lock_class=reads_options) is True
+
+
 def test_the_default_of_the_client_overrides_that_of_the_class(make: Callable[..., Any]) -> None:
     def quiet(redis, name, timeout, sleep, blocking, blocking_timeout, thread_local, raise_on_release_error=False):
         return raise_on_release_error

@@ -29,9 +29,15 @@ def create_lock(
                 raise
 
     by_name = arguments | options
-    if by_name[_NEWEST_ARGUMENT] and _NEWEST_ARGUMENT not in parameters:
-        del by_name[_NEWEST_ARGUMENT]
 
+    try:
+        return lock_class(client, name, **by_name)
+    except TypeError:
+        # The class may lack the newest argument, or pass it on to a lock that lacks it.
+        if not by_name[_NEWEST_ARGUMENT] or _NEWEST_ARGUMENT in parameters:
+            raise
+
+    del by_name[_NEWEST_ARGUMENT]
     return lock_class(client, name, **by_name)
 
 
@@ -44,7 +50,7 @@ def _parameters_of(lock_class: Callable[..., Any]) -> Mapping[str, Parameter]:
 
 
 def _fits_by_position(parameters: Mapping[str, Parameter], names: list[str]) -> bool:
-    """Whether the class has a position for each argument, unless it has redis-py's names in another order."""
+    """Whether the class has a position for each argument, unless it was written for redis-py's names."""
     positional_kinds = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
     positional = [name for name, parameter in parameters.items() if parameter.kind in positional_kinds]
     # The first two are for the client and the lock's name.
@@ -55,8 +61,23 @@ def _fits_by_position(parameters: Mapping[str, Parameter], names: list[str]) -> 
 
     # A class with names of its own may use one of redis-py's in another sense, such as `timeout` for the wait.
     has_same_names = all(name in receivers for name in names if name != _NEWEST_ARGUMENT)
+    if not has_same_names:
+        return True
+
     has_other_order = any(name in receivers and receivers.index(name) != index for index, name in enumerate(names))
-    return not (has_same_names and has_other_order)
+    if has_other_order:
+        return False
+
+    # A class for redis-py 5.2 may have a parameter of its own in the newest position, such as a prefix for the key.
+    position = names.index(_NEWEST_ARGUMENT)
+    if position >= len(receivers) or receivers[position] == _NEWEST_ARGUMENT:
+        return True
+
+    return _may_be_a_flag(parameters[receivers[position]])
+
+
+def _may_be_a_flag(parameter: Parameter) -> bool:
+    return parameter.default is Parameter.empty or isinstance(parameter.default, bool)
 
 
 def _has_kind(parameters: Mapping[str, Parameter], kind: object) -> bool:
