@@ -14,12 +14,15 @@ REQUEST = '*"SENTINEL FAILOVER"*'
 """The shell pattern for the arguments with which the hook asks for the failover."""
 
 
-async def started_group(site: Site) -> SentinelGroup:
+async def started_group(site: Site, replicas: int = 2) -> SentinelGroup:
     for program in ("timeout", "sleep"):
         (site.path / program).symlink_to(shutil.which(program) or "")
 
     group = SentinelGroup(site)
+    group.module = group.module.replace("replicas 2", f"replicas {replicas}")
+    group.replicas_per_shard = replicas
     await group.start()
+
     return group
 
 

@@ -205,8 +205,9 @@ async def recovers_without_the_old_primary(group: SentinelGroup, hook: Outcome) 
 
 @pytest.mark.slow
 @pytest.mark.on_every_server
-async def test_the_promoted_replica_restarts_as_a_replica(site: Site) -> None:
-    group = await started_group(site)
+@pytest.mark.parametrize("replicas", [2, pytest.param(1, marks=pytest.mark.thorough)])
+async def test_the_promoted_replica_restarts_as_a_replica(site: Site, replicas: int) -> None:
+    group = await started_group(site, replicas)
     delay = Breakpoint(site)
 
     async with losing_no_write(group):
