@@ -2,7 +2,7 @@
 //!
 //! Both exit with 0, so `redislock -h HOST acquire -k a && work`, a habit from redis-cli, would work without a lock. So
 //! would `acquire -shared`, which contains `-h`. The rule is that the two may be combined only with the name of a
-//! subcommand and the global options. Nobody types `--help` or `--version` by mistake, so these are valid anywhere.
+//! subcommand and the global options. Nobody types `--help` or `--version` by mistake, so the rule leaves them out.
 
 use std::ffi::OsString;
 

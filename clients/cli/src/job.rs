@@ -1,5 +1,6 @@
 //! The command that runs under the lock, as `redislock exec` sees it: at the other end of a socket to its supervisor.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -17,10 +18,15 @@ use crate::args::Exec;
 use crate::messages::{Instruction, Report};
 use crate::supervisor::{Arguments, NAME};
 
+/// A deadline is computed from two readings of the clock, so it varies a little even without a renewal.
+const DEADLINE_JITTER: Duration = Duration::from_millis(1);
+
 /// A running supervisor with its command. `supervisor.rs` explains why there are two processes.
 pub(crate) struct Job {
     supervisor: Child,
     socket: UnixStream,
+    /// The last deadline that the supervisor has got.
+    deadline: Cell<Duration>,
 }
 
 impl Job {
@@ -65,7 +71,11 @@ impl Job {
         // SAFETY: both are plain system calls, which may be made between fork and exec.
         unsafe { starter.pre_exec(prepare) };
 
-        Ok(Self { supervisor: starter.spawn()?, socket: UnixStream::from_std(ours)? })
+        Ok(Self {
+            supervisor: starter.spawn()?,
+            socket: UnixStream::from_std(ours)?,
+            deadline: Cell::new(deadline),
+        })
     }
 
     pub(crate) fn supervisor(&self) -> Pid {
@@ -80,9 +90,25 @@ impl Job {
         self.forward_signal(Signal::SIGCONT);
     }
 
-    /// Never blocks. If the supervisor has gone, [`Self::next_report`] shows that.
-    pub(crate) fn send(&self, instruction: Instruction) {
-        let _ = self.socket.try_write(&instruction.to_bytes());
+    /// Gives the supervisor a later deadline. An unchanged one is not sent: while somebody has stopped the supervisor,
+    /// those would fill the socket, and leave no room for [`Self::terminate`].
+    pub(crate) fn extend_deadline(&self, deadline: Duration) {
+        let is_later = deadline.saturating_sub(self.deadline.get()) > DEADLINE_JITTER;
+
+        if is_later && self.send(Instruction::RunUntil(deadline)) {
+            self.deadline.set(deadline);
+        }
+    }
+
+    /// Lets the supervisor exit, and leaves the command's remaining processes running.
+    pub(crate) fn stop_supervising(&self) {
+        self.send(Instruction::StopSupervising);
+    }
+
+    /// Returns whether the instruction was sent, and never blocks. If the supervisor has gone, [`Self::next_report`]
+    /// shows that.
+    fn send(&self, instruction: Instruction) -> bool {
+        self.socket.try_write(&instruction.to_bytes()).is_ok()
     }
 
     /// Sends a signal to the supervisor, which passes it on to the command.

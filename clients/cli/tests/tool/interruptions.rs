@@ -2,7 +2,7 @@
 
 use std::thread::sleep;
 
-use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGSTOP, SIGTERM, SIGUSR1};
+use nix::sys::signal::Signal::{SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGSTOP, SIGTERM, SIGUSR1};
 
 use crate::support::slow_job::{Caller, SCRIPT, SCRIPT_WITH_TRAP, SlowJob};
 use crate::support::*;
@@ -166,4 +166,21 @@ fn a_job_under_nohup_survives_its_terminal() {
     job.finish();
     assert!(!job.has_rival_overlapped());
     assert_eq!(end(&mut job.leader), 0);
+}
+
+/// Without `--foreground`, `timeout` signals the whole process group, too.
+#[test]
+fn timeout_in_the_foreground_causes_a_single_sigterm() {
+    concurrently(["exec sh program", SCRIPT], |script| {
+        let mut job = SlowJob::start(Caller::Group("timeout --foreground 1h"), "", script);
+
+        // To `timeout`, this signal means that the time is up.
+        job.signal_leader(SIGALRM);
+        wait_until("the program gets the signal", || job.is_program_signalled());
+        sleep(ms(500));
+        job.finish();
+
+        assert!(!job.has_rival_overlapped());
+        assert_eq!(job.signal_count(), 1);
+    });
 }

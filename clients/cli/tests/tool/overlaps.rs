@@ -1,4 +1,4 @@
-//! However a job ends, a rival never runs beside its program, and gets the lock afterwards.
+//! However a job ends, a rival never runs beside its program, and gets the lock afterwards without further help.
 //!
 //! This is a table: each test has some rows of [`Ending`], and tries them with every [`Shape`] of job.
 
@@ -6,7 +6,7 @@ use std::thread;
 
 use nix::sys::signal::Signal::{self, SIGALRM, SIGHUP, SIGINT, SIGKILL, SIGTERM};
 
-use crate::support::slow_job::{Caller, PROGRAM_STATUS, SCRIPT, SCRIPT_WITH_TRAP, SlowJob};
+use crate::support::slow_job::{Caller, PROGRAM_STATUS, SCRIPT, SCRIPT_WITH_TRAP, START_DAEMON, SlowJob};
 use crate::support::*;
 
 /// For the endings after which the lease must expire. The program ignores SIGTERM, so it gets SIGKILL after the grace.
@@ -18,28 +18,51 @@ enum Shape {
     Script,
     ScriptWithTrap,
     Pipeline,
+    /// The script has started a daemon, as `gpg` starts its agent.
+    ScriptWithDaemon,
+    /// A helper runs in the background, where it ignores SIGINT.
+    ProgramWithHelper,
 }
 
 impl Shape {
-    const ALL: [Self; 4] = [Self::Program, Self::Script, Self::ScriptWithTrap, Self::Pipeline];
+    const ALL: [Self; 6] = [
+        Self::Program,
+        Self::Script,
+        Self::ScriptWithTrap,
+        Self::Pipeline,
+        Self::ScriptWithDaemon,
+        Self::ProgramWithHelper,
+    ];
 
-    fn script(self) -> &'static str {
+    fn script(self) -> String {
         match self {
-            Self::Program => "exec sh program",
-            Self::Script => SCRIPT,
-            Self::ScriptWithTrap => SCRIPT_WITH_TRAP,
-            Self::Pipeline => "sh program | cat",
+            Self::Program => "exec sh program".to_owned(),
+            Self::Script => SCRIPT.to_owned(),
+            Self::ScriptWithTrap => SCRIPT_WITH_TRAP.to_owned(),
+            Self::Pipeline => "sh program | cat".to_owned(),
+            Self::ScriptWithDaemon => format!("{START_DAEMON}; {SCRIPT}"),
+            Self::ProgramWithHelper => "sh helper & exec sh program".to_owned(),
+        }
+    }
+
+    /// Waits for the processes other than the program.
+    fn wait_until_complete(self, job: &SlowJob) {
+        match self {
+            Self::ScriptWithDaemon => _ = job.wait_for_daemon(),
+            Self::ProgramWithHelper => _ = job.helper(),
+            Self::Program | Self::Script | Self::ScriptWithTrap | Self::Pipeline => {}
         }
     }
 
     /// The statuses with which this job can end after the signal.
     fn statuses_after(self, signal: Signal) -> Vec<i32> {
         match self {
-            Self::Program => vec![PROGRAM_STATUS],
+            _ if signal == SIGKILL => vec![killed_by(signal)],
+            Self::Program | Self::ProgramWithHelper => vec![PROGRAM_STATUS],
             Self::ScriptWithTrap => vec![0],
             // Where `sh` is bash, a script goes on if its program has caught SIGINT.
-            Self::Script | Self::Pipeline if signal == SIGINT => vec![killed_by(signal), 0],
-            Self::Script | Self::Pipeline => vec![killed_by(signal)],
+            _ if signal == SIGINT => vec![killed_by(signal), 0],
+            Self::Script | Self::Pipeline | Self::ScriptWithDaemon => vec![killed_by(signal)],
         }
     }
 }
@@ -48,7 +71,12 @@ impl Shape {
 enum Ending {
     SignalToRedislock(Signal),
     SignalToGroup(Signal),
-    Timeout { signal: Signal, options: &'static str },
+    /// As from the OOM killer.
+    SigkillToCommand,
+    Timeout {
+        signal: Signal,
+        options: &'static str,
+    },
     CtrlC,
     HangupWithoutShell,
     HangupWithShell,
@@ -61,7 +89,7 @@ impl Ending {
             Self::SignalToRedislock(SIGKILL) | Self::SignalToGroup(SIGKILL) | Self::LostLock => {
                 SlowJob::start(Caller::Group(""), SHORT_LEASE, script)
             }
-            Self::SignalToRedislock(_) | Self::SignalToGroup(_) => {
+            Self::SignalToRedislock(_) | Self::SignalToGroup(_) | Self::SigkillToCommand => {
                 SlowJob::start(Caller::Group(""), "", script)
             }
             Self::Timeout { signal, options } => {
@@ -77,6 +105,7 @@ impl Ending {
         match self {
             Self::SignalToRedislock(signal) => job.signal_leader(signal),
             Self::SignalToGroup(signal) => job.signal_group(signal),
+            Self::SigkillToCommand => job.signal_command(SIGKILL),
             // To `timeout`, this signal means that the time is up.
             Self::Timeout { .. } => job.signal_leader(SIGALRM),
             Self::CtrlC => job.press_ctrl_c(),
@@ -93,10 +122,10 @@ impl Ending {
     /// The statuses with which the process that the test has started can end.
     fn statuses(self, shape: Shape) -> Vec<i32> {
         match self {
-            Self::SignalToRedislock(SIGKILL) | Self::SignalToGroup(SIGKILL) => vec![killed_by(SIGKILL)],
             Self::SignalToRedislock(signal) | Self::SignalToGroup(signal) | Self::Timeout { signal, .. } => {
                 shape.statuses_after(signal)
             }
+            Self::SigkillToCommand => shape.statuses_after(SIGKILL),
             Self::CtrlC => shape.statuses_after(SIGINT),
             Self::HangupWithoutShell => shape.statuses_after(SIGHUP),
             Self::HangupWithShell => vec![killed_by(SIGHUP)],
@@ -110,12 +139,16 @@ fn killed_by(signal: Signal) -> i32 {
 }
 
 fn check_cell(ending: Ending, shape: Shape) {
-    let mut job = ending.start(shape.script());
+    let mut job = ending.start(&shape.script());
+    shape.wait_until_complete(&job);
 
     ending.apply(&mut job);
 
     if ending.is_graceful() {
-        wait_until("the program gets the signal", || job.is_program_signalled());
+        // `orphans.rs` checks who gets a signal after the command is killed.
+        if !matches!(ending, Ending::SigkillToCommand) {
+            wait_until("the program gets the signal", || job.is_program_signalled());
+        }
 
         // The program shuts down for this long. After an early release, the rival would run meanwhile.
         thread::sleep(ms(500));
@@ -128,14 +161,8 @@ fn check_cell(ending: Ending, shape: Shape) {
     assert!(ending.statuses(shape).contains(&status), "the status is {status}");
 }
 
-/// The cells of a row mostly wait, so they run concurrently. A failure shows the cell as the name of its thread.
 fn check_row(ending: Ending) {
-    thread::scope(|scope| {
-        for shape in Shape::ALL {
-            let cell = thread::Builder::new().name(format!("{ending:?}, {shape:?}"));
-            cell.spawn_scoped(scope, move || check_cell(ending, shape)).unwrap();
-        }
-    });
+    concurrently(Shape::ALL.map(|shape| (ending, shape)), |(ending, shape)| check_cell(ending, shape));
 }
 
 #[test]
@@ -178,6 +205,11 @@ fn no_overlap_after_sigkill_to_redislock() {
 #[test]
 fn no_overlap_after_sigkill_to_the_process_group() {
     check_row(Ending::SignalToGroup(SIGKILL));
+}
+
+#[test]
+fn no_overlap_after_sigkill_to_the_command() {
+    check_row(Ending::SigkillToCommand);
 }
 
 #[test]

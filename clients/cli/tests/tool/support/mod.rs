@@ -4,10 +4,12 @@ pub(crate) mod diagnosis;
 pub(crate) mod slow_job;
 mod terminal;
 
+use std::fmt::Debug;
 use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use redislock_testkit::{Builder, Reply, Server, Version, heed_signals, newest_module};
@@ -43,6 +45,13 @@ pub(crate) fn sentinel(primary: &Server) -> Server {
 /// Whether somebody holds or waits for the key.
 pub(crate) fn is_locked(server: &Server, key: &str) -> bool {
     !matches!(server.connect().cmd(&["LOCK.INFO", key]), Reply::Nil)
+}
+
+/// When the lease on this key expires, unless it is renewed.
+pub(crate) fn lease_end(server: &Server, key: &str) -> Instant {
+    let millis_left = server.connect().cmd(&["PTTL", key]).int();
+
+    Instant::now() + ms(millis_left.try_into().expect("the lock is held"))
 }
 
 /// The program, with these servers. It gives them time to answer on a busy machine.
@@ -114,8 +123,32 @@ pub(crate) fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let end = Instant::now() + SOON;
     while !holds() {
         assert!(Instant::now() < end, "not within {SOON:?}: {what}");
-        std::thread::sleep(ms(5));
+        thread::sleep(ms(5));
     }
+}
+
+pub(crate) fn sleep_until(time: Instant) {
+    thread::sleep(time.saturating_duration_since(Instant::now()));
+}
+
+/// Gives redislock the second that it may need to notice a daemon. Nothing shows that it has. The steps keep a stall of
+/// the whole machine from using up that time.
+pub(crate) fn wait_for_polls() {
+    for _ in 0..10 {
+        thread::sleep(ms(100));
+    }
+}
+
+/// Checks cases that mostly wait, all at once. A failure shows the case as the name of its thread.
+pub(crate) fn concurrently<T: Debug + Send>(cases: impl IntoIterator<Item = T>, check: impl Fn(T) + Sync) {
+    let check = &check;
+
+    thread::scope(|scope| {
+        for case in cases {
+            let builder = thread::Builder::new().name(format!("{case:?}"));
+            builder.spawn_scoped(scope, move || check(case)).unwrap();
+        }
+    });
 }
 
 /// Waits for the end of the program, and gives its status.

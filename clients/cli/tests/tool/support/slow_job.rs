@@ -14,7 +14,7 @@ use pty_process::blocking::{Pts, Pty};
 use redislock_testkit::{Proxy, Server};
 use tempfile::{TempDir, tempdir};
 
-use super::{end, exec, is_locked, number_in, read_end, server, state, text, wait_until};
+use super::{end, exec, is_locked, number_in, read_end, server, state, text, wait_for_polls, wait_until};
 
 /// Runs until a signal comes, and then shuts down until the test lets it finish. It also ends with the test's folder.
 const PROGRAM: &str = r#"
@@ -23,6 +23,20 @@ const PROGRAM: &str = r#"
     echo $$ >program.pid
     while [ -e program ] && [ ! -e finish ]; do sleep 0.05; done
     exit 7
+"#;
+
+/// Like gpg-agent and ssh-agent, it ends only at SIGTERM. It also ends with the test's folder.
+const DAEMON: &str = r#"
+    exec </dev/null >/dev/null 2>&1
+    trap '' INT HUP
+    echo $$ >daemon.pid
+    while [ -e program ]; do sleep 0.2; done
+"#;
+
+/// Handles no signal. It runs until the test's folder is removed.
+const HELPER: &str = r#"
+    echo $$ >helper.pid
+    while [ -e program ]; do sleep 0.2; done
 "#;
 
 /// A zombie has no working directory.
@@ -38,6 +52,9 @@ pub(crate) const SCRIPT: &str = "sh program; true";
 pub(crate) const SCRIPT_WITH_TRAP: &str =
     "trap 'exit 0' TERM INT HUP; env --default-signal sh program & wait";
 
+/// Starts the daemon in a session of its own, and without a parent in the script.
+pub(crate) const START_DAEMON: &str = "setsid --fork sh daemon";
+
 /// What starts `redislock exec`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller<'a> {
@@ -49,40 +66,47 @@ pub(crate) enum Caller<'a> {
     Shell,
 }
 
-/// `redislock exec` with a script that runs `sh program`, and a rival in the queue.
+/// `redislock exec` with a script that runs `sh program`, and a rival in the queue. The script may also run `sh daemon`
+/// and `sh helper`.
 pub(crate) struct SlowJob {
     /// The process that the test has started: redislock, or its caller.
     pub(crate) leader: Child,
     /// The job reaches the server through it. The rival does not.
     pub(crate) link: Proxy,
+    pub(crate) server: Server,
     terminal: Option<Pty>,
     rival: Child,
-    server: Server,
     dir: TempDir,
 }
 
 impl SlowJob {
     /// Returns when the program runs and the rival waits.
     pub(crate) fn start(caller: Caller, options: &str, script: &str) -> Self {
+        Self::start_with_exact_options(caller, &format!("--node-timeout 5s {options}"), script)
+    }
+
+    /// Like [`Self::start`], but gives the server of a busy machine no extra time to answer.
+    pub(crate) fn start_with_exact_options(caller: Caller, options: &str, script: &str) -> Self {
         let dir = tempdir().unwrap();
         let server = server();
         let link = Proxy::new(server.addr());
 
         fs::write(dir.path().join("program"), PROGRAM).unwrap();
+        fs::write(dir.path().join("daemon"), DAEMON).unwrap();
+        fs::write(dir.path().join("helper"), HELPER).unwrap();
         fs::write(dir.path().join("script"), format!("echo $$ >command.pid; {script}")).unwrap();
         File::create(dir.path().join("stderr")).unwrap();
 
         let redislock = env!("CARGO_BIN_EXE_redislock");
         let node = link.url();
-        let call =
-            format!("'{redislock}' -u {node} --node-timeout 5s exec -k k {options} sh script 2>>stderr");
+        let call = format!("'{redislock}' -u {node} exec -k k {options} sh script 2>>stderr");
         let (leader, terminal) = spawn(caller, &call, &dir);
         number_in(dir.path(), "program.pid");
 
         let rival = exec(&[&server], &["--wait", "1m"], RIVAL).current_dir(&dir).spawn().unwrap();
         wait_until("the rival waits", || server.info("lock_waiters") == "1");
 
-        Self { leader, link, terminal, rival, server, dir }
+        Self { leader, link, server, terminal, rival, dir }
     }
 
     /// The process that redislock has started.
@@ -92,6 +116,23 @@ impl SlowJob {
 
     pub(crate) fn program(&self) -> u32 {
         number_in(self.dir.path(), "program.pid")
+    }
+
+    pub(crate) fn helper(&self) -> u32 {
+        number_in(self.dir.path(), "helper.pid")
+    }
+
+    /// Returns the daemon, when it has run for long enough to count as one.
+    pub(crate) fn wait_for_daemon(&self) -> u32 {
+        let daemon = number_in(self.dir.path(), "daemon.pid");
+        wait_for_polls();
+
+        daemon
+    }
+
+    /// What redislock and the script have written to standard error.
+    pub(crate) fn stderr(&self) -> String {
+        text(&fs::read(self.dir.path().join("stderr")).unwrap())
     }
 
     pub(crate) fn signal_leader(&self, signal: Signal) {
@@ -128,7 +169,7 @@ impl SlowJob {
         let program = format!("{} (sh)", self.program());
 
         wait_until("redislock explains its wait", || {
-            let stderr = text(&fs::read(self.dir.path().join("stderr")).unwrap());
+            let stderr = self.stderr();
             stderr.contains("the lock is held until") && stderr.contains(&program)
         });
     }
