@@ -151,6 +151,45 @@ fn tokens_increase_after_restore() {
 }
 
 #[test]
+fn the_highest_token_of_a_shared_lock_counts_after_restore() {
+    on_every_server(|version| {
+        let [source, target] = [(); 2].map(|()| Server::start(version));
+        let mut on_source = source.connect();
+        let tokens =
+            ["A", "B", "C"].map(|owner| cmd!(on_source, "LOCK.ACQUIRE", "k", owner, 50_000, "SHARED").int());
+        let raised_token = cmd!(on_source, "LOCK.FENCE", "k", "B", tokens[1] + 3_600_000_000).int();
+
+        let payload = on_source.run("DUMP k");
+        cmd!(target.connect(), "RESTORE", "k", 0, payload.bytes()).assert_ok();
+
+        assert_next_token_exceeds(&target, raised_token);
+    });
+}
+
+/// A client's RESTORE is refused if its token is more than a day ahead of the clock. That of the primary must not be.
+#[test]
+fn a_replica_whose_clock_is_days_behind_accepts_a_restored_lock() {
+    const TWO_DAYS: i64 = 2 * 86_400_000;
+
+    on_every_server(|version| {
+        let clock = Clock::new();
+        clock.set(-TWO_DAYS);
+        let primary = Server::start(version);
+        let replica = Server::builder(version).clock(&clock).replica_of(&primary).start();
+        wait_in_sync(&primary, &replica);
+
+        let source = Server::start(version);
+        source.connect().run("LOCK.ACQUIRE k A 600000").int();
+        let payload = source.connect().run("DUMP k");
+        cmd!(primary.connect(), "RESTORE", "k", 0, payload.bytes()).assert_ok();
+        wait_in_sync(&primary, &replica);
+
+        assert_eq!(replica.info("unexpected_error_replies"), "0");
+        assert_eq!(replica.info("lock_held"), "1");
+    });
+}
+
+#[test]
 fn exhausted_tokens_refuse_only_new_grants() {
     const MAX_TOKEN: i64 = (1 << 53) - 1;
 
