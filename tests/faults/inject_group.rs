@@ -53,7 +53,7 @@ pub(crate) fn inject(stage: &Stage, group: &Group, fault: &Fault) {
 
     settle(stage, group);
 
-    if fault.pick(Choice::AwaitsRecovery, 4) > 0 {
+    if fault.chance(Choice::AwaitsRecovery, 3, 4) {
         wait_for(stage, RECOVERY, || grants_locks(&group.members[injection.current_primary()]));
         wait_for(stage, CALM, || false);
     }
@@ -203,8 +203,8 @@ impl<'a> Injection<'a> {
 
         // The group may have elected another primary meanwhile.
         let injection = Self { primary: self.current_primary(), ..*self };
-        let is_sync_late = self.fault.pick(Choice::NewcomerSyncsLate, 3) > 0;
-        let does_primary_crash = self.fault.pick(Choice::PrimaryCrashes, 4) > 0;
+        let is_sync_late = self.fault.chance(Choice::NewcomerSyncsLate, 2, 3);
+        let does_primary_crash = self.fault.chance(Choice::PrimaryCrashes, 3, 4);
 
         without_link(self.replica_if(is_sync_late).as_slice(), || {
             if self.group.bring_back(self.replica, injection.primary) && does_primary_crash {

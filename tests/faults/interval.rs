@@ -10,7 +10,7 @@ pub(crate) struct Interval {
 }
 
 impl Interval {
-    /// The time from a request to its reply. The server has executed the request at some point in it.
+    /// The time from a request to its reply or timeout. If a reply arrived, the server has executed the request in it.
     pub(crate) fn of(event: &Event) -> Self {
         Self { start: event.sent, end: event.ended }
     }

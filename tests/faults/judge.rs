@@ -1,8 +1,9 @@
 //! The history checker: finds violations of the guarantees in a history.
 //!
-//! A client knows only when it sent a request, and when the reply arrived. The server acted somewhere in between. So
-//! each check reports only what is wrong for every possible timing. [`crate::holds`] derives from the replies who held
-//! which lock, and [`crate::cases`] has examples for each check.
+//! A client knows only when it sent a request, and when the reply arrived. The server acted somewhere in between. A
+//! request without a reply may still run later: see [`crate::holds::LINGER`]. So each check reports only what is wrong
+//! for every possible timing. [`crate::holds`] derives from the replies who held which lock, and [`crate::cases`] has
+//! examples for each check.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
     let holds = Holds::of(history, promises);
     let mut violations = Vec::new();
 
-    // With several primaries, one owner can get replies that contradict each other.
+    // With several primaries, one owner can get replies that contradict each other. Invalid replies are in the same
+    // list, so they are not reported there either.
     if promises.one_primary {
         violations.extend(holds.contradictions.iter().cloned());
     }
@@ -191,6 +193,7 @@ impl KeyHistory<'_> {
             self.waits().partition(|wait| wait.request.keys.len() > 1);
 
         let mut maybe_busy = self.possible_holds.clone();
+        // A hold counts from its reply here. From its request, it would excuse its own wait.
         maybe_busy
             .extend(self.holds.iter().map(|hold| Interval { start: hold.valid_from, end: hold.latest_end }));
         // A multi-key waiter reserves this key while it waits for the others.

@@ -92,6 +92,11 @@ impl Fault {
     pub(crate) fn pick(&self, choice: Choice, count: usize) -> usize {
         Rng::with_seed(self.seed ^ choice.stream()).usize(..count)
     }
+
+    /// Returns `true` for about `times` in `total` faults.
+    pub(crate) fn chance(&self, choice: Choice, times: usize, total: usize) -> bool {
+        self.pick(choice, total) >= total - times
+    }
 }
 
 /// A random choice within a fault.

@@ -202,6 +202,8 @@ impl Player {
 
     /// `holder` is empty, an owner, or an owner and the story's number of a token.
     fn break_lock(&mut self, key: Key<'_>, holder: &[&str]) -> Reply {
+        assert!(holder.len() <= 2, "too many arguments for break: {holder:?}");
+
         let mut command = vec!["LOCK.BREAK", key.name];
         command.extend(holder.first());
 

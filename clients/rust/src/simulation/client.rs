@@ -27,7 +27,8 @@ pub(super) enum Workload {
     Finish,
 }
 
-/// What a client does in its next action, in whichever state it is then.
+/// What a client does in its next action. It does the first of these that its state and the plan allow: cancel its
+/// acquisition, nest a hold, act `as_holder`, or acquire the lock.
 #[derive(Clone, Copy)]
 struct Plan {
     /// Whether it cancels an acquisition that is in progress.
@@ -59,7 +60,7 @@ impl Plan {
     const STEADY: Self =
         Self { cancels: false, nests: false, as_holder: HolderAction::Release, wait: WaitKind::Unlimited };
 
-    /// The plans of the random workload, which are equally likely.
+    /// The plans of the random workload. An entry is repeated to make it more likely.
     const RANDOM: [Self; 8] = {
         use HolderAction::{Downgrade, Release, ReleaseUnlessAcquiring, Renew};
         use WaitKind::{Timeout, Try, Unlimited};
@@ -246,7 +247,8 @@ impl Client {
     }
 
     fn hold_time(&mut self) -> Duration {
-        // A third of the random holds may outlast their lease.
+        // A third of the random holds may outlast their lease. The steady workload ignores this draw, but to skip it
+        // would change the history of every seed.
         let max_millis = self.pick(&[20, 20, 2 * millis(self.terms.ttl)]);
 
         match self.workload {

@@ -360,6 +360,8 @@ impl World {
         context.now = Moment::default();
 
         self.send_questions(client);
+
+        // The step of 10 gives the new owner a number that the other client never has.
         if !new_owner.is_empty() {
             self.clients[client].owner += 10;
         }

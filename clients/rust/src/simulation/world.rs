@@ -88,6 +88,7 @@ impl World {
         for index in 0..nodes as u64 {
             let clock = random_clock(&mut rng, faults);
             let mut node = Node::new(clock.rate, clock.wall_micros);
+            // With faults, every fourth node has an old module. The seed decides which.
             node.is_old = faults.crashes && (seed + index) % 4 == 3;
             all_nodes.push(node);
         }
@@ -113,6 +114,7 @@ impl World {
             is_healed: false,
             partitioned: HashSet::new(),
             reveals_identities: true,
+            // With faults, every fourth seed runs without that ACL permission.
             denies_info: faults.crashes && seed % 4 == 2,
             releases_overtake: false,
             checker: Checker::new(clients),

@@ -12,6 +12,9 @@ use crate::simulation::node::{Nanos, nanos};
 /// Longer than any lease that a simulated client asks for, whatever the clocks do.
 const QUARANTINE: Duration = Duration::from_millis(3100);
 
+/// A client that is paused for longer than this loses its mailboxes.
+const MAILBOX_PAUSE: Nanos = 6_000_000_000;
+
 /// Which random faults a world has.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::simulation) struct EnabledFaults {
@@ -75,7 +78,7 @@ enum RandomFault {
     /// A node crashes, and restarts later.
     Crash,
     PauseClient,
-    /// A client is paused until its mailboxes have expired.
+    /// A client is paused until its mailboxes have expired. It is skipped if its random length is too short for that.
     LongClientPause,
     FreezeNode,
     /// A node replies BUSY to all commands.
@@ -86,7 +89,7 @@ enum RandomFault {
 }
 
 impl RandomFault {
-    /// Each fault is as likely as it is frequent here.
+    /// An entry is repeated to make it more likely.
     const WEIGHTED: [Self; 10] = [
         Self::Partition,
         Self::HealPartitions,
@@ -155,7 +158,7 @@ impl World {
             RandomFault::BlackHole => self.black_hole_a_connection(client),
 
             RandomFault::PauseClient => self.clients[client].paused_until = self.now + length,
-            RandomFault::LongClientPause if length > 3_000_000_000 => {
+            RandomFault::LongClientPause if 2 * length > MAILBOX_PAUSE => {
                 self.clients[client].paused_until = self.now + 2 * length;
             }
 

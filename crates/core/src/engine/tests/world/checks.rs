@@ -28,37 +28,41 @@ struct QueueEntry {
 /// The comparison with the model.
 impl World {
     pub(super) fn compare_state(&self) {
-        for number in KEYS {
-            let has_other_type = matches!(self.memory.slots.get(&key_buf(number)), Some(Content::Other));
-            assert_eq!(has_other_type, self.model.foreign.contains(&number), "the type of {number}");
+        for key_number in KEYS {
+            let has_other_type = matches!(self.memory.slots.get(&key_buf(key_number)), Some(Content::Other));
+            assert_eq!(has_other_type, self.model.foreign.contains(&key_number), "the type of {key_number}");
 
-            self.compare_holders(number);
-            self.compare_queue(number);
+            self.compare_holders(key_number);
+            self.compare_queue(key_number);
         }
     }
 
-    fn compare_holders(&self, number: u8) {
+    fn compare_holders(&self, key_number: u8) {
         let mut actual = Vec::new();
-        for (owner, lease) in self.memory.lock(key(number)).into_iter().flat_map(Lock::iter) {
+        for (owner, lease) in self.memory.lock(key(key_number)).into_iter().flat_map(Lock::iter) {
             if lease.runs(self.now().at) {
-                let client = self.engine.binding(key(number), owner.as_bytes(), &lease);
+                let client = self.engine.binding(key(key_number), owner.as_bytes(), &lease);
                 actual.push((owner_number(owner), Lease { client, ..lease }));
             } else {
                 // An expired lease may stay until its key is used again, unless somebody waits for that key.
-                assert_eq!(self.engine.queues().waiting(key(number)), 0, "an expired lease blocks a queue");
+                assert_eq!(
+                    self.engine.queues().waiting(key(key_number)),
+                    0,
+                    "an expired lease blocks a queue"
+                );
             }
         }
 
-        let holders = self.model.holders.iter().filter(|holder| holder.key == number);
+        let holders = self.model.holders.iter().filter(|holder| holder.key == key_number);
         let mut expected: Vec<_> = holders.map(|holder| (holder.owner, lease_of(holder))).collect();
 
         actual.sort_by_key(|(owner, _)| *owner);
         expected.sort_by_key(|(owner, _)| *owner);
-        assert_eq!(actual, expected, "the holders of {number}");
+        assert_eq!(actual, expected, "the holders of {key_number}");
     }
 
-    fn compare_queue(&self, number: u8) {
-        let actual = self.engine.queues().waiters(key(number)).map(|(id, waiter)| QueueEntry {
+    fn compare_queue(&self, key_number: u8) {
+        let actual = self.engine.queues().waiters(key(key_number)).map(|(id, waiter)| QueueEntry {
             id: self.waiters[&id],
             mode: waiter.params.mode,
             since: waiter.since,
@@ -66,7 +70,7 @@ impl World {
             is_upgrade: waiter.is_upgrade(),
         });
 
-        let expected = self.model.queue_of(number).map(|waiting| QueueEntry {
+        let expected = self.model.queue_of(key_number).map(|waiting| QueueEntry {
             id: waiting.id,
             mode: mode(waiting.request.kind),
             since: Millis(waiting.since),
@@ -74,7 +78,7 @@ impl World {
             is_upgrade: waiting.upgrade,
         });
 
-        assert_eq!(actual.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "the queue of {number}");
+        assert_eq!(actual.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "the queue of {key_number}");
     }
 
     /// Checks the cycle in the DEADLOCK error for `request`: it begins with that owner, and each waits for the next.
@@ -162,7 +166,7 @@ impl World {
         assert!(!self.engine.has_work(self.now().at));
         assert_eq!(self.waiters.len(), self.engine.queues().len());
 
-        for lock in KEYS.into_iter().filter_map(|number| self.memory.lock(key(number))) {
+        for lock in KEYS.into_iter().filter_map(|key_number| self.memory.lock(key(key_number))) {
             check_holders(lock, self.engine.counter.last());
             check_encoding(lock);
         }
@@ -178,9 +182,9 @@ impl World {
         let queues = self.engine.queues();
         let mut deadlines: Vec<Millis> = queues.iter().filter_map(|(_, waiter)| waiter.wait.until).collect();
 
-        for number in KEYS {
-            if queues.waiting(key(number)) > 0 {
-                deadlines.extend(self.memory.lock(key(number)).map(Lock::earliest));
+        for key_number in KEYS {
+            if queues.waiting(key(key_number)) > 0 {
+                deadlines.extend(self.memory.lock(key(key_number)).map(Lock::earliest));
             }
         }
 
@@ -236,7 +240,7 @@ fn check_encoding(lock: &Lock) {
     // Deadlines are stored in wall time, so they move if the loader has another offset to its monotonic clock.
     let bytes = record::encode_lock(lock, Offset(1_000));
     let loaded = record::decode_lock(&bytes, Offset(997)).unwrap();
-    assert_eq!(loaded.latest(), Offset(3).to_steady(0).max(lock.latest().plus(3)));
+    assert_eq!(loaded.latest(), lock.latest().plus(3));
 }
 
 fn lease_of(holder: &Holder) -> Lease {

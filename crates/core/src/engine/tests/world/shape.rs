@@ -22,7 +22,7 @@ impl World {
     /// All state that can affect later steps. Two worlds with the same shape behave alike.
     pub(in crate::engine::tests) fn shape(&self) -> Shape {
         Shape {
-            leases: KEYS.into_iter().flat_map(|number| self.describe_leases(number)).collect(),
+            leases: KEYS.into_iter().flat_map(|key_number| self.describe_leases(key_number)).collect(),
             queue: self.model.queue.iter().map(|waiting| self.describe_wait(waiting)).collect(),
             hand_offs: self.hand_offs.iter().map(|hand_off| self.describe_hand_off(hand_off)).collect(),
             foreign: self.model.foreign.iter().copied().collect(),
@@ -30,15 +30,15 @@ impl World {
         }
     }
 
-    fn describe_leases(&self, number: u8) -> impl Iterator<Item = String> {
-        let leases = self.memory.lock(key(number)).into_iter().flat_map(Lock::iter);
+    fn describe_leases(&self, key_number: u8) -> impl Iterator<Item = String> {
+        let leases = self.memory.lock(key(key_number)).into_iter().flat_map(Lock::iter);
 
         leases.map(move |(owner, lease)| {
             let Lease { mode, holds, deadline, client, .. } = lease;
             let remaining = deadline.get().checked_sub(self.model.now).filter(|remaining| *remaining > 0);
-            let binding = self.engine.binding(key(number), owner.as_bytes(), &lease);
+            let binding = self.engine.binding(key(key_number), owner.as_bytes(), &lease);
 
-            format!("{number} {owner:?} {mode:?} {holds:?} {remaining:?} {binding:?} {client:?}")
+            format!("{key_number} {owner:?} {mode:?} {holds:?} {remaining:?} {binding:?} {client:?}")
         })
     }
 
@@ -49,8 +49,8 @@ impl World {
     }
 
     fn describe_hand_off(&self, hand_off: &HandOff) -> String {
-        let HandOff { keys, owner, grant, number } = hand_off;
-        let is_unshown = self.model.unshown.contains(number);
+        let HandOff { keys, owner, grant, grant_number } = hand_off;
+        let is_unshown = self.model.unshown.contains(grant_number);
 
         let is_still_held = |key: &u8| {
             self.model.holder(*key, *owner).is_some_and(|holder| holder.fence == grant.fence.get())
