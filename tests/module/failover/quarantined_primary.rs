@@ -88,3 +88,21 @@ fn a_server_that_loads_data_fails_its_replies_and_begins_a_quarantine() {
         }
     });
 }
+
+#[test]
+fn in_a_quarantine_several_keys_are_renewed_only_by_a_reclaim() {
+    on_every_server(|version| {
+        let group = Group::start(version, 1);
+        let mut client = group.primary.connect();
+        let token = settled(&mut client, "LOCK.MACQUIRE 2 a b A 600000").int();
+
+        group.replicas[0].restart();
+        until_field(&group.primary, "lock_quarantine_cause", "full_sync");
+
+        let renewal = "LOCK.MRENEW 2 a b A 600000";
+        assert_eq!(settled(&mut client, renewal).error_code(), "QUARANTINE");
+
+        let reclaim = format!("{renewal} RECLAIM {token}");
+        assert_eq!(settled(&mut client, &reclaim).ints(), [token, token]);
+    });
+}
