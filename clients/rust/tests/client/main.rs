@@ -3,6 +3,7 @@
 mod contenders;
 mod crowds;
 mod holding;
+mod logger;
 mod matrix;
 mod metrics;
 mod minority;

@@ -1,45 +1,15 @@
 //! What a holder and its log are told when a lock is lost.
 
-use std::fmt::{Debug, Write};
 use std::sync::Mutex;
 
 use redislock_client::{Error, LossReason};
 use redislock_testkit::Holder;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber, field::Field};
 
+use crate::logger::is_alone_with_logger;
 use crate::support::*;
 
 /// The fields of each warning of this process.
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
-
-/// Fills [`WARNINGS`].
-struct WarningRecorder;
-
-impl Subscriber for WarningRecorder {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() == Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut line = String::new();
-        event.record(&mut |field: &Field, value: &dyn Debug| _ = write!(line, "{field}={value:?} "));
-
-        WARNINGS.lock().unwrap().push(line);
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
 
 /// How often the loss of the lock with this token has been logged.
 fn logged_losses(token: u64) -> usize {
@@ -52,15 +22,10 @@ fn logged_losses(token: u64) -> usize {
 /// The lease expires, and then the server also refuses the late renewal and the release. That is still one loss.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_lock_is_reported_once_and_cannot_be_renewed() {
-    // The test reruns itself in a child process, because a process has only one logger.
-    if std::env::var("REDISLOCK_TEST_URL").is_err() {
-        let name = "holding::loss::a_lost_lock_is_reported_once_and_cannot_be_renewed";
-        let output = alone(name, "").output().unwrap();
-
-        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    let name = "holding::loss::a_lost_lock_is_reported_once_and_cannot_be_renewed";
+    if !is_alone_with_logger(name, |line| WARNINGS.lock().unwrap().push(line)) {
         return;
     }
-    tracing::subscriber::set_global_default(WarningRecorder).unwrap();
 
     let server = server();
     let proxies = proxies(std::slice::from_ref(&server));
