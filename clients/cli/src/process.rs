@@ -27,7 +27,7 @@ const PF_FORKNOEXEC: u64 = 0x40;
 const MILLIS_PER_TICK: u64 = 10;
 
 /// A process that has not ended.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     pub(crate) name: String,
@@ -103,11 +103,6 @@ impl Process {
     /// Whether its main thread has begun to exit.
     pub(crate) fn is_exiting(&self) -> bool {
         self.flags & PF_EXITING != 0
-    }
-
-    /// Whether it has started in a later tick than `time`.
-    pub(crate) fn has_started_after(&self, time: Duration) -> bool {
-        self.started_at > time
     }
 
     /// Whether it has started in the same tick as `time`, or later.

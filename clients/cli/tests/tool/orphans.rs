@@ -51,6 +51,19 @@ fn assert_waits_only_for_program(job: &mut SlowJob) {
     end(&mut job.leader);
 }
 
+/// Checks that redislock holds the lock for a process that it has not ended, and releases it after that process.
+#[track_caller]
+fn assert_waits_for_process(job: &mut SlowJob, process: u32) {
+    wait_until("redislock explains its wait", || job.stderr().contains(&format!(" {process} (")));
+    wait_for_polls();
+
+    assert!(!is_over(process));
+    assert!(is_locked(&job.server, "k"));
+
+    signal(process, "TERM");
+    assert!(!job.has_rival_overlapped());
+}
+
 #[test]
 fn a_program_under_setsid_keeps_the_lock_but_a_daemon_does_not() {
     concurrently(Interruption::ALL, |interruption| {
@@ -215,7 +228,7 @@ fn close_and_wait_for_all_send_no_sigterm_after_sigkill_to_the_command() {
 #[test]
 fn a_helper_ends_if_another_signal_kills_the_command_alone() {
     let mut job = start_job("", "sh helper & exec sh program");
-    let helper = job.helper();
+    let helper = job.wait_for_helper();
 
     job.signal_command(SIGUSR1);
 
@@ -227,26 +240,22 @@ fn a_helper_ends_if_another_signal_kills_the_command_alone() {
 /// A script starts `redislock exec ... &` in this way.
 #[test]
 fn a_program_is_no_helper_just_because_the_whole_job_ignores_sigint() {
-    let caller = Caller::Group("env --ignore-signal=INT");
+    let caller = Caller::Group("env --ignore-signal=INT,QUIT");
     let mut job = SlowJob::start(caller, "", "sh program; sh helper; true");
 
     // From now on, the program in the foreground is one without handlers.
     job.finish();
-    let program = job.helper();
+    let program = job.wait_for_helper();
 
     job.signal_command(SIGTERM);
-    wait_until("redislock explains its wait", || job.stderr().contains(&format!("{program} (sh)")));
 
-    assert!(!is_over(program));
-
-    signal(program, "TERM");
-    assert!(!job.has_rival_overlapped());
+    assert_waits_for_process(&mut job, program);
 }
 
 #[test]
 fn a_program_in_the_foreground_finishes_its_work_with_its_helper_if_its_script_alone_gets_sigterm() {
     let mut job = start_job("", &format!("sh helper & {SCRIPT}"));
-    let helper = job.helper();
+    let helper = job.wait_for_helper();
 
     job.signal_command(SIGTERM);
     job.wait_for_explanation();
@@ -261,6 +270,7 @@ fn a_program_in_the_foreground_finishes_its_work_with_its_helper_if_its_script_a
 #[test]
 fn a_background_program_that_a_trap_has_stopped_gets_no_second_sigterm() {
     let mut job = start_job("", "trap 'kill $!; exit' INT; sh program & wait");
+    wait_for_polls();
 
     job.press_ctrl_c();
     wait_until("the program gets the signal", || job.is_program_signalled());
@@ -269,19 +279,80 @@ fn a_background_program_that_a_trap_has_stopped_gets_no_second_sigterm() {
     assert_eq!(job.signal_count(), 1);
 }
 
+/// The trap can start the cleanup before redislock has read its own signal.
+#[test]
+fn a_cleanup_that_a_trap_starts_in_the_background_keeps_the_lock() {
+    concurrently(0..4, |_| {
+        let script = "trap 'sh helper & exit' INT; env --default-signal sh program & wait";
+        let mut job = start_job("", script);
+
+        job.press_ctrl_c();
+        let cleanup = job.helper();
+        job.finish();
+
+        assert_waits_for_process(&mut job, cleanup);
+    });
+}
+
+#[test]
+fn a_program_in_the_foreground_is_no_helper_just_because_it_ignores_sigint() {
+    let mut job = start_job("", "sh program; trap '' INT; sh helper; true");
+
+    // From now on, the program in the foreground is one without handlers.
+    job.finish();
+    let program = job.wait_for_helper();
+
+    job.signal_command(SIGTERM);
+
+    assert_waits_for_process(&mut job, program);
+}
+
+/// time(1) and system(3) ignore both signals while they wait for their child.
+#[test]
+fn a_program_in_the_foreground_is_no_helper_just_because_its_parent_ignores_sigint_and_sigquit() {
+    let mut job = start_job("", r#"sh -c 'trap "" INT QUIT; env --default-signal sh program; true'; true"#);
+    wait_for_polls();
+
+    job.signal_command(SIGTERM);
+    job.wait_for_explanation();
+
+    assert!(!job.is_program_signalled());
+    assert_waits_only_for_program(&mut job);
+}
+
+/// The worker looks like a daemon that a cleanup has started, but the job was not shutting down.
+#[test]
+fn a_worker_keeps_the_lock_if_its_parent_is_killed_long_after_a_reload() {
+    let parent = r#"exec python3 -c '
+import os, signal, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+print(os.getpid(), file=open("program.pid", "w"), flush=True)
+signal.sigwait([signal.SIGHUP])
+time.sleep(1)
+if os.fork() == 0:
+    os.setsid()
+    print(os.getpid(), file=open("helper.pid", "w"), flush=True)
+while os.path.exists("program"):
+    time.sleep(0.2)
+'"#;
+    let mut job = SlowJob::start(Caller::Group(""), "", parent);
+
+    job.signal_leader(SIGHUP);
+    let worker = job.wait_for_helper();
+
+    job.signal_command(SIGTERM);
+
+    assert_waits_for_process(&mut job, worker);
+}
+
 #[test]
 fn a_helper_under_nohup_survives_ctrl_c_and_keeps_the_lock() {
     let mut job = start_job("", "nohup sh helper >/dev/null 2>&1 & exec sh program");
-    let helper = job.helper();
+    let helper = job.wait_for_helper();
 
     job.press_ctrl_c();
     wait_until("the program gets the signal", || job.is_program_signalled());
     job.finish();
-    wait_until("redislock explains its wait", || job.stderr().contains(&format!("{helper} (sh)")));
 
-    assert!(!is_over(helper));
-    assert!(!is_over(job.leader.id()));
-
-    signal(helper, "TERM");
-    assert!(!job.has_rival_overlapped());
+    assert_waits_for_process(&mut job, helper);
 }

@@ -49,7 +49,7 @@ impl Shape {
     fn wait_until_complete(self, job: &SlowJob) {
         match self {
             Self::ScriptWithDaemon => _ = job.wait_for_daemon(),
-            Self::ProgramWithHelper => _ = job.helper(),
+            Self::ProgramWithHelper => _ = job.wait_for_helper(),
             Self::Program | Self::Script | Self::ScriptWithTrap | Self::Pipeline => {}
         }
     }

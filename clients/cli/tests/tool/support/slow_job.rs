@@ -122,6 +122,14 @@ impl SlowJob {
         number_in(self.dir.path(), "helper.pid")
     }
 
+    /// Returns the helper, when it has run for too long to count as a part of a cleanup.
+    pub(crate) fn wait_for_helper(&self) -> u32 {
+        let helper = self.helper();
+        wait_for_polls();
+
+        helper
+    }
+
     /// Returns the daemon, when it has run for long enough to count as one.
     pub(crate) fn wait_for_daemon(&self) -> u32 {
         let daemon = number_in(self.dir.path(), "daemon.pid");
