@@ -1,4 +1,4 @@
-"""The package's clients accept each `lock_class` that redis-py accepts, and those that take positional arguments."""
+"""The package's clients accept a `lock_class` that takes its arguments by name, as in redis-py, or by position."""
 
 from collections.abc import Callable
 from functools import partial
@@ -131,6 +131,13 @@ def test_a_renamed_last_parameter_gets_its_argument(make: Callable[..., Any]) ->
     assert make(lock_class=renamed) is True
 
 
+def test_a_positional_only_last_parameter_gets_its_argument(make: Callable[..., Any]) -> None:
+    def positional(redis, name, timeout, sleep, blocking, blocking_timeout, thread_local, is_strict=None, /):
+        return is_strict
+
+    assert make(lock_class=positional) is True
+
+
 def test_options_include_the_newest_argument(make: Callable[..., Any]) -> None:
     def reads_options(redis, name, **options):
         return options["raise_on_release_error"]
@@ -159,3 +166,17 @@ def test_an_error_of_a_positional_class_is_not_replaced(make: Callable[..., Any]
 
     with pytest.raises(TypeError, match="its own error"):
         make(lock_class=refuses)
+
+
+def test_a_misspelt_option_of_a_positional_class_is_named(make: Callable[..., Any], base: type) -> None:
+    def own_names(client, key, lease, pause, waits, limit, is_local, raises, **options):
+        return base(client, key, lease, **options)
+
+    def reads_positions(*args, **options):
+        return base(args[0], args[1], args[2], **options)
+
+    for lock_class in (own_names, reads_positions):
+        assert make(lock_class=lock_class, shared=True)
+
+        with pytest.raises(TypeError, match="shard"):
+            make(lock_class=lock_class, shard=True)

@@ -19,22 +19,31 @@ def create_lock(
 ) -> L:
     """`arguments` are those of redis-py's lock, in its order. `options` are the further ones, which go by name."""
     parameters = _parameters_of(lock_class)
-
-    if _fits_by_position(parameters, list(arguments)):
-        try:
-            return lock_class(client, name, *arguments.values(), **options)
-        except TypeError:
-            # A class with `*args, **kwargs` may set some arguments by name, or pass them on to a lock that has fewer.
-            if not _has_kind(parameters, Parameter.VAR_KEYWORD):
-                raise
-
     by_name = arguments | options
 
+    if not _fits_by_position(parameters, list(arguments)):
+        return _create_by_name(lock_class, client, name, by_name)
+
+    try:
+        return lock_class(client, name, *arguments.values(), **options)
+    except TypeError as error:
+        # A class with `*args, **kwargs` may set some arguments by name, or pass them on to a lock that has fewer.
+        if not _has_kind(parameters, Parameter.VAR_KEYWORD):
+            raise
+
+        try:
+            return _create_by_name(lock_class, client, name, by_name)
+        except (TypeError, IndexError) as error_by_name:
+            # The class may need its positions. Then only the first error says what is wrong, such as a misspelt option.
+            raise error from error_by_name
+
+
+def _create_by_name(lock_class: Callable[..., L], client: Any, name: Any, by_name: dict[str, Any]) -> L:
     try:
         return lock_class(client, name, **by_name)
     except TypeError:
         # The class may lack the newest argument, or pass it on to a lock that lacks it.
-        if not by_name[_NEWEST_ARGUMENT] or _NEWEST_ARGUMENT in parameters:
+        if not by_name[_NEWEST_ARGUMENT] or _NEWEST_ARGUMENT in _parameters_of(lock_class):
             raise
 
     del by_name[_NEWEST_ARGUMENT]
@@ -73,7 +82,9 @@ def _fits_by_position(parameters: Mapping[str, Parameter], names: list[str]) -> 
     if position >= len(receivers) or receivers[position] == _NEWEST_ARGUMENT:
         return True
 
-    return _may_be_a_flag(parameters[receivers[position]])
+    receiver = parameters[receivers[position]]
+
+    return receiver.kind == Parameter.POSITIONAL_ONLY or _may_be_a_flag(receiver)
 
 
 def _may_be_a_flag(parameter: Parameter) -> bool:
