@@ -185,6 +185,30 @@ async def test_the_hook_asks_for_no_failover_after_one_that_has_left_a_replica_b
     assert await group.primaries() == [promoted]
 
 
+@pytest.mark.thorough
+async def test_the_hook_warns_of_lost_writes_if_its_server_is_promoted_again(site: Site) -> None:
+    group = await started_group(site)
+    primary, *replicas = group.servers
+    delay = Breakpoint(site)
+
+    # Only after the switch does the hook ask a former replica for this section.
+    questions = " | ".join(f'*" {replica.port} INFO replication "*' for replica in replicas)
+    running = await run_hook_until(delay, primary, f'{questions}) "$cli" "$@"; {delay.commands}; exit ;;')
+    await primary.ask("CLIENT", "UNPAUSE")
+    await wait_for_successor(group)
+
+    # Otherwise the Sentinels would soon make it a replica again.
+    for sentinel in group.sentinels:
+        await sentinel.ask("SENTINEL", "REMOVE", "locks")
+
+    await primary.ask("REPLICAOF", "NO", "ONE")
+    delay.release()
+    hook = await running
+
+    assert (hook.status, "is a primary again" in hook.output) == (1, True), hook
+    assert "has taken over" not in hook.output
+
+
 async def crash_promoted_replica(group: SentinelGroup) -> Node:
     """Its configuration file names the old primary again, as a read-only file or a container's would."""
     promoted = await wait_for_successor(group)
