@@ -54,10 +54,14 @@ fn assert_waits_only_for_program(job: &mut SlowJob) {
 /// Checks that redislock holds the lock for a process that it has not ended, and releases it after that process.
 #[track_caller]
 fn assert_waits_for_process(job: &mut SlowJob, process: u32) {
-    wait_until("redislock explains its wait", || job.stderr().contains(&format!(" {process} (")));
+    let name = std::fs::read_to_string(format!("/proc/{process}/comm")).unwrap();
+    let entry = format!(" {process} ({})", name.trim_end());
+
+    wait_until("redislock explains its wait", || job.stderr().contains(&entry));
     wait_for_polls();
 
     assert!(!is_over(process));
+    assert!(!is_over(job.leader.id()));
     assert!(is_locked(&job.server, "k"));
 
     signal(process, "TERM");
@@ -237,19 +241,26 @@ fn a_helper_ends_if_another_signal_kills_the_command_alone() {
     assert!(is_over(helper));
 }
 
-/// A script starts `redislock exec ... &` in this way.
+/// The whole job inherits that if a script starts `redislock exec ... &`. Or the job's own script arranges it.
 #[test]
-fn a_program_is_no_helper_just_because_the_whole_job_ignores_sigint() {
-    let caller = Caller::Group("env --ignore-signal=INT,QUIT");
-    let mut job = SlowJob::start(caller, "", "sh program; sh helper; true");
+fn a_program_in_the_foreground_is_no_helper_just_because_it_ignores_sigint() {
+    let cases = [
+        (Caller::Group("env --ignore-signal=INT"), "sh program; sh helper; true"),
+        (Caller::Group("env --ignore-signal=INT,QUIT"), "sh program; sh helper; true"),
+        (Caller::Terminal(""), "sh program; trap '' INT; sh helper; true"),
+    ];
 
-    // From now on, the program in the foreground is one without handlers.
-    job.finish();
-    let program = job.wait_for_helper();
+    concurrently(cases, |(caller, script)| {
+        let mut job = SlowJob::start(caller, "", script);
 
-    job.signal_command(SIGTERM);
+        // From now on, the program in the foreground is one without handlers.
+        job.finish();
+        let program = job.wait_for_helper();
 
-    assert_waits_for_process(&mut job, program);
+        job.signal_command(SIGTERM);
+
+        assert_waits_for_process(&mut job, program);
+    });
 }
 
 #[test]
@@ -292,19 +303,6 @@ fn a_cleanup_that_a_trap_starts_in_the_background_keeps_the_lock() {
 
         assert_waits_for_process(&mut job, cleanup);
     });
-}
-
-#[test]
-fn a_program_in_the_foreground_is_no_helper_just_because_it_ignores_sigint() {
-    let mut job = start_job("", "sh program; trap '' INT; sh helper; true");
-
-    // From now on, the program in the foreground is one without handlers.
-    job.finish();
-    let program = job.wait_for_helper();
-
-    job.signal_command(SIGTERM);
-
-    assert_waits_for_process(&mut job, program);
 }
 
 /// time(1) and system(3) ignore both signals while they wait for their child.
