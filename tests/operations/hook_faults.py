@@ -59,6 +59,18 @@ async def run_hook_until(delay: Breakpoint, primary: Node, cases: str, **environ
     return hook
 
 
+async def run_hook_until_it_has_switched(delay: Breakpoint, group: SentinelGroup) -> asyncio.Task[Outcome]:
+    """Returns when the hook has demoted the first server, and waits at the breakpoint to check the new primary."""
+    primary, *replicas = group.servers
+
+    # Only after the switch does the hook ask a former replica for this section.
+    questions = " | ".join(f'*" {replica.port} INFO replication "*' for replica in replicas)
+    hook = await run_hook_until(delay, primary, f'{questions}) "$cli" "$@"; {delay.commands}; exit ;;')
+
+    await primary.ask("CLIENT", "UNPAUSE")
+    return hook
+
+
 async def wait_for_successor(group: SentinelGroup) -> Node:
     """Waits until the Sentinels have finished a failover, and returns the promoted replica."""
 

@@ -10,6 +10,7 @@ from hook_faults import (
     configure_sentinels,
     losing_no_write,
     run_hook_until,
+    run_hook_until_it_has_switched,
     started_group,
     wait_for_recovery,
     wait_for_successor,
@@ -188,13 +189,10 @@ async def test_the_hook_asks_for_no_failover_after_one_that_has_left_a_replica_b
 @pytest.mark.thorough
 async def test_the_hook_warns_of_lost_writes_if_its_server_is_promoted_again(site: Site) -> None:
     group = await started_group(site)
-    primary, *replicas = group.servers
+    primary = group.servers[0]
     delay = Breakpoint(site)
 
-    # Only after the switch does the hook ask a former replica for this section.
-    questions = " | ".join(f'*" {replica.port} INFO replication "*' for replica in replicas)
-    running = await run_hook_until(delay, primary, f'{questions}) "$cli" "$@"; {delay.commands}; exit ;;')
-    await primary.ask("CLIENT", "UNPAUSE")
+    running = await run_hook_until_it_has_switched(delay, group)
     await wait_for_successor(group)
 
     # Otherwise the Sentinels would soon make it a replica again.
