@@ -51,6 +51,21 @@ def proxy(one_server: Server) -> Iterator[Proxy]:
         yield proxy
 
 
+@pytest.fixture
+def cluster() -> Iterator[tuple[Server, Server]]:
+    """Two nodes, of which the first has all slots."""
+    first, second = (Server(VERSIONS[0], "--cluster-enabled", "yes") for _ in range(2))
+    with first, second:
+        # While both claim a slot that moves, the one with the higher epoch gets it.
+        first.admin.execute_command("CLUSTER SET-CONFIG-EPOCH", 1)
+        second.admin.execute_command("CLUSTER SET-CONFIG-EPOCH", 2)
+        first.admin.execute_command("CLUSTER ADDSLOTS", *range(16384))
+        first.admin.execute_command("CLUSTER MEET", "127.0.0.1", second.port)
+        for node in (first, second):
+            until(lambda node=node: node.admin.execute_command("CLUSTER INFO")["cluster_state"] == "ok")
+        yield first, second
+
+
 class Front:
     """A client, blocking or not, and locks on it. `do` gives the result of a call in either case."""
 
@@ -149,6 +164,13 @@ CLIENTS = {
 # For tests that take their time: one client that blocks, and one that doesn't, from either library.
 one_of_each = pytest.mark.parametrize(
     "front", [redis.Redis, valkey.asyncio.Valkey], ids=["redis", "valkey-asyncio"], indirect=True
+)
+
+cluster_clients = pytest.mark.parametrize(
+    "front",
+    [redis.RedisCluster, redis.asyncio.RedisCluster, valkey.ValkeyCluster, valkey.asyncio.ValkeyCluster],
+    ids=["redis", "redis-asyncio", "valkey", "valkey-asyncio"],
+    indirect=True,
 )
 
 # The package's own clients.

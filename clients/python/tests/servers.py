@@ -33,6 +33,14 @@ class Server(kit.server.Server):
         return len(self.admin.execute_command("LOCK.WAITERS", key))
 
 
+def move_slot(nodes: tuple[Server, Server], key: str) -> None:
+    """Gives the key's slot to the second node. The clients don't know it yet."""
+    slot = nodes[0].admin.execute_command("CLUSTER KEYSLOT", key)
+    target = nodes[1].admin.execute_command("CLUSTER MYID")
+    for node in reversed(nodes):
+        node.admin.execute_command("CLUSTER SETSLOT", slot, "NODE", target)
+
+
 def as_map(reply: object) -> dict[str, object]:
     """A map of RESP3, or the flat array that stands for it in RESP2."""
     if isinstance(reply, list):
