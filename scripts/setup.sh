@@ -34,8 +34,7 @@ for_build() {
     has cc || echo gcc libc6-dev
     has make || echo make
     # bindgen needs the library and the headers of clang, and not the compiler.
-    [[ -n ${LIBCLANG_PATH:-} || -n $(shopt -s nullglob && echo /usr/lib*/{,*/,llvm*/lib*/}libclang{,-[0-9]*}.so*) ]] ||
-        echo libclang-dev
+    [[ -n ${LIBCLANG_PATH:-} ]] || scripts/check-libclang.sh 2>/dev/null || echo libclang-dev
 }
 
 for_server() {
@@ -131,6 +130,7 @@ for_all() {
     for_php
     ruby -e 'require "redis"' 2>/dev/null || echo ruby ruby-redis
     [[ -x /usr/sbin/mariadbd ]] || echo mariadb-server-core
+    [[ -x /usr/sbin/haproxy ]] || echo haproxy
     has ip || echo iproute2
     has iptables || echo iptables
     [[ ${THOROUGH:-} != yes ]] || for_systemd
