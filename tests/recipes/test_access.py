@@ -30,7 +30,7 @@ def log_in(server: Server, team: str) -> redislock.Redis:
 
 @pytest.mark.parametrize(("team", "other_team"), [("billing", "shipping"), ("shipping", "billing")])
 def test_a_team_can_use_only_its_own_locks(server: Server, team: str, other_team: str) -> None:
-    key = f"{team}:invoice:7"
+    key = f"{team}:lock:invoice:7"
 
     with log_in(server, team) as client, log_in(server, other_team) as other, client.lock(key) as lock:
         owner = lock.local.token

@@ -14,7 +14,7 @@ from kit.server import Server
 from kit.waiting import until
 
 LOCK, USE = re.findall(r"```ruby\n(.*?)```", (ROOT / "docs/any-client.md").read_text(), re.DOTALL)
-KEY = "order:42"
+KEY = "lock:order:42"
 
 
 @pytest.fixture(params=VERSIONS)

@@ -120,7 +120,7 @@ class Candidate:
 def take_turns_with_a_rival(candidate: Candidate, server: Server) -> None:
     def is_queued() -> bool:
         candidate.printed()
-        return len(server.call("LOCK.WAITERS", "leader")) == 1
+        return len(server.call("LOCK.WAITERS", "lock:leader")) == 1
 
     until(lambda: "waiting to lead" in candidate.printed(), "it starts", 120)
     time.sleep(OUTAGE)
@@ -130,14 +130,14 @@ def take_turns_with_a_rival(candidate: Candidate, server: Server) -> None:
     until(candidate.steps, "it leads after the outage")
 
     take_the_lock = "redis.call('LOCK.BREAK', KEYS[1]); return redis.call('LOCK.ACQUIRE', KEYS[1], 'rival', 600000)"
-    assert server.call("EVAL", take_the_lock, 1, "leader") is not None
+    assert server.call("EVAL", take_the_lock, 1, "lock:leader") is not None
     until(is_queued, "it notices the loss, and queues again")
 
     steps = candidate.steps()
     time.sleep(1)
     assert candidate.steps() == steps
 
-    assert server.call("LOCK.RELEASE", "leader", "rival") == 0
+    assert server.call("LOCK.RELEASE", "lock:leader", "rival") == 0
     until(lambda: candidate.steps() > steps, "it leads again")
 
 

@@ -1,15 +1,17 @@
-"""The semaphore, the transaction and the fenced write of docs/patterns.md do what the page says."""
+"""The Python recipes of docs/patterns.md do what the page says. test_leader.py has the leader election."""
 
 import getpass
 import re
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from threading import Barrier
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pymysql
 import pytest
@@ -20,8 +22,11 @@ from kit.server import Server
 from kit.waiting import until
 
 PAGE = (ROOT / "docs/patterns.md").read_text()
-SEMAPHORE, TRANSACTION, FENCING, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+SEMAPHORE, CACHE, WAITING, TRANSACTION, FENCING, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 [COLUMNS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
+
+# How many requests want the same lock at once.
+CALLERS = 8
 
 
 @pytest.fixture
@@ -82,11 +87,88 @@ def test_a_semaphore_leaves_the_other_permits(client: redislock.Redis) -> None:
 
     def ask_for_more() -> None:
         for permits in (5, 4):
-            granted[permits] = client.lock("gigabytes", timeout=60, limit=10, permits=permits).acquire(blocking=False)
+            lock = client.lock("lock:gigabytes", timeout=60, limit=10, permits=permits)
+            granted[permits] = lock.acquire(blocking=False)
 
     exec(SEMAPHORE, {"client": client, "do_one_step": ask_for_more})
 
     assert granted == {5: False, 4: True}
+
+
+def cache_reader(code: str, client: redislock.Redis, compute: Mock) -> Callable[[], bytes]:
+    """The function that the recipe defines."""
+    names: dict[str, Any] = {"client": client, "compute_report": compute}
+    exec(code, names)
+
+    return names["get_report"]
+
+
+def call_behind_a_holder(client: redislock.Redis, key: str, call: Callable[[], Any]) -> list[Future[Any]]:
+    """Holds a lock until all callers wait for it, and then lets them finish."""
+    with ThreadPoolExecutor(CALLERS) as threads, client.lock(key):
+        calls = [threads.submit(call) for _ in range(CALLERS)]
+        until(lambda: client.info("lock")["lock_waiters"] == CALLERS, "all callers wait")
+
+    return calls
+
+
+def test_concurrent_cache_misses_compute_the_value_once(client: redislock.Redis) -> None:
+    compute = Mock(return_value=b"figures")
+
+    calls = call_behind_a_holder(client, "lock:report", cache_reader(CACHE, client, compute))
+
+    assert [call.result() for call in calls] == [b"figures"] * CALLERS
+    assert compute.call_count == 1
+
+
+def test_without_the_second_read_each_cache_miss_computes(client: redislock.Redis) -> None:
+    mistake = CACHE.replace('        report = client.get("report")', "")
+    compute = Mock(return_value=b"figures")
+
+    call_behind_a_holder(client, "lock:report", cache_reader(mistake, client, compute))
+
+    assert compute.call_count == CALLERS
+
+
+def test_the_next_holder_fills_the_cache_after_a_failure(client: redislock.Redis) -> None:
+    compute = Mock(side_effect=[RuntimeError("the database is down"), b"figures"])
+
+    calls = call_behind_a_holder(client, "lock:report", cache_reader(CACHE, client, compute))
+
+    assert [call.result() for call in calls if not call.exception()] == [b"figures"] * (CALLERS - 1)
+    assert compute.call_count == 2
+
+
+def test_a_cache_hit_takes_no_lock(client: redislock.Redis) -> None:
+    get_report = cache_reader(CACHE, client, Mock(return_value=b"figures"))
+
+    assert get_report() == b"figures"
+    assert get_report() == b"figures"
+    assert client.info("lock")["lock_releases"] == 1
+
+
+def test_waiters_for_a_holder_go_on_together_after_its_release(client: redislock.Redis) -> None:
+    # The barrier opens only if all have the lock at the same time.
+    code = WAITING.replace("pass", "barrier.wait()")
+    barrier = Barrier(CALLERS, timeout=60)
+
+    calls = call_behind_a_holder(client, "lock:import", lambda: exec(code, {"client": client, "barrier": barrier}))
+
+    assert [call.exception() for call in calls] == [None] * CALLERS
+    assert not client.exists("lock:import")
+
+
+def test_a_wait_for_a_holder_also_ends_when_its_lease_expires(client: redislock.Redis) -> None:
+    client.execute_command("LOCK.ACQUIRE", "lock:import", "job", 120_000)
+
+    with ThreadPoolExecutor() as threads:
+        wait = threads.submit(exec, WAITING, {"client": client})
+        until(lambda: client.info("lock")["lock_waiters"] == 1, "the caller waits")
+
+        client.execute_command("LOCK.RENEW", "lock:import", "job", 1)
+        wait.result(timeout=60)
+
+    assert not client.exists("lock:import")
 
 
 def run_concurrently(code: str, client: redislock.Redis, anna: pymysql.Connection, ben: pymysql.Connection) -> None:

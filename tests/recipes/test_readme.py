@@ -21,10 +21,13 @@ def run_example(page: str, client: redis.Redis) -> str:
 
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])
 def test_the_first_example_takes_and_releases_a_lock(readme: str, mixed_first: redis.Redis) -> None:
+    # A reader's server may have the order itself.
+    mixed_first.set("order:42", "paid")
+
     printed = run_example(readme, mixed_first)
 
     assert printed.split()[-1] == str(mixed_first.info("lock")["lock_last_fence"])
-    assert not mixed_first.exists("order:42")
+    assert not mixed_first.exists("lock:order:42")
 
 
 @pytest.mark.parametrize(

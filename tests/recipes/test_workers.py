@@ -37,7 +37,7 @@ RECIPES = dict(re.findall(r"^\*\*([\w. ]+?)\.?\*\*[^\n]*(?:\n[^\n]+)*\n\n```\w+\
 PASSING = section("docs/packages.md", "Passing a lock to a worker")
 CALLS = {row[0]: row[1:] for row in re.findall(r"^\| (\S+) \| `(.*?)`.* \| `(.*?)` \|$", PASSING, re.M)}
 
-KEY = "report"
+KEY = "lock:report"
 # In seconds. Only a program that hangs needs that long.
 TIMEOUT = 120
 # In seconds. A program can't show that it has ignored a signal, so a test gives it this long to react.
@@ -196,6 +196,16 @@ def test_sigterm_with_the_recipe_releases_the_lock(library: str, programs: Progr
     assert not is_held(server)
 
 
+def test_the_node_recipe_also_releases_the_lock_at_sigint(programs: Programs, server: Server) -> None:
+    with running(*programs("Node.js"), server.url, "handled") as (process, line):
+        assert line == "working"
+
+        process.send_signal(signal.SIGINT)
+        assert finish(process) == 0
+
+    assert server.info()["lock_releases"] == "1"
+
+
 @pytest.mark.parametrize("library", BUILDERS)
 def test_a_second_sigterm_does_not_abort_the_release(library: str, programs: Programs, server: Server) -> None:
     with running(*programs(library), server.url, "handled") as (process, line):
@@ -300,11 +310,11 @@ def test_a_python_request_passes_its_lock_to_a_worker(server: Server) -> None:
     with running(sys.executable, "-c", f"{request}print(token)") as (process, token):
         assert finish(process) == 0
 
-    assert server.call("EXISTS", "export:7") == 1
+    assert server.call("EXISTS", "lock:export:7") == 1
 
     command = [sys.executable, "-c", f"{setup}\ntoken = {token!r}\n#{worker}"]
     assert subprocess.check_output(command, text=True, timeout=TIMEOUT) == "exporting\n"
-    assert server.call("EXISTS", "export:7") == 0
+    assert server.call("EXISTS", "lock:export:7") == 0
 
     late = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert "LockNotOwnedError" in late.stderr

@@ -12,7 +12,7 @@ async fn main() -> Result<(), Error> {
     println!("waiting to lead");
 
     // Without `max_hold`, the leader would lose the lock after 24 hours.
-    let request = locker.lock("leader").max_hold(Duration::MAX);
+    let request = locker.lock("lock:leader").max_hold(Duration::MAX);
 
     loop {
         let guard = request.acquire().await?;

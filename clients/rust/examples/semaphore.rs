@@ -9,7 +9,7 @@ async fn main() -> Result<(), Error> {
     let url = std::env::args().nth(1).unwrap_or("redis://127.0.0.1".into());
     let locker = Locker::connect(url)?;
     let uploads = (0..10).map(|file| {
-        let place = locker.lock("uploads").limit(3);
+        let place = locker.lock("lock:uploads").limit(3);
         async move {
             let _guard = place.acquire().await?;
             println!("uploading file {file}");

@@ -24,10 +24,10 @@ async fn main() -> Outcome {
     match words[..] {
         [url, "handled"] => handled(Locker::connect(url)?).await,
         [url, "unhandled"] => {
-            Ok(Locker::connect(url)?.with("report", async |_| do_all_steps().await).await?)
+            Ok(Locker::connect(url)?.with("lock:report", async |_| do_all_steps().await).await?)
         }
-        [url, "request"] => request(Locker::connect(url)?, "report").await,
-        [url, "worker", owner] => worker(Locker::connect(url)?, "report", owner).await,
+        [url, "request"] => request(Locker::connect(url)?, "lock:report").await,
+        [url, "worker", owner] => worker(Locker::connect(url)?, "lock:report", owner).await,
         _ => Err("usage: worker URL handled | unhandled | request | worker OWNER".into()),
     }
 }
@@ -36,7 +36,7 @@ async fn handled(locker: Locker) -> Outcome {
     let mut terminate = signal(SignalKind::terminate())?;
 
     tokio::select! {
-        result = locker.with("report", async |_| do_all_steps().await) => result?,
+        result = locker.with("lock:report", async |_| do_all_steps().await) => result?,
         _ = terminate.recv() => {}
     }
     locker.close().await;

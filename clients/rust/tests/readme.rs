@@ -6,8 +6,8 @@ use redislock_client::{Error, Locker};
 use redislock_testkit::{Server, Version, newest_module};
 
 /// The code under test. It returns false if somebody else is shipping the order.
-async fn ship(locker: &Locker, order: &str, work: impl Future<Output = ()>) -> Result<bool, Error> {
-    let guard = match locker.lock(order).try_acquire().await {
+async fn ship(locker: &Locker, key: &str, work: impl Future<Output = ()>) -> Result<bool, Error> {
+    let guard = match locker.lock(key).try_acquire().await {
         Err(Error::Refused { .. }) => return Ok(false),
         other => other?,
     };
@@ -21,19 +21,19 @@ async fn ship(locker: &Locker, order: &str, work: impl Future<Output = ()>) -> R
 async fn ship_handles_a_busy_lock_and_a_lost_one() -> Result<(), Error> {
     let server = start_server();
     let locker = connect(&server);
-    let order = "ship-test:order:1";
+    let key = "lock:ship-test:order:1";
 
     // Each request has its own owner, so one locker can also play the rival.
-    let rival = locker.lock(order).acquire().await?;
-    assert!(!ship(&locker, order, async {}).await?);
+    let rival = locker.lock(key).acquire().await?;
+    assert!(!ship(&locker, key, async {}).await?);
 
     rival.release().await?;
-    assert!(ship(&locker, order, async {}).await?);
+    assert!(ship(&locker, key, async {}).await?);
 
     let lose_the_lock = async {
-        locker.break_lock(order, None, None).await.unwrap();
+        locker.break_lock(key, None, None).await.unwrap();
     };
-    assert!(matches!(ship(&locker, order, lose_the_lock).await, Err(Error::Lost(_))));
+    assert!(matches!(ship(&locker, key, lose_the_lock).await, Err(Error::Lost(_))));
 
     locker.close().await;
     Ok(())

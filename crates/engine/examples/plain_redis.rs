@@ -20,7 +20,7 @@ enum Input {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let urls: Vec<String> = std::env::args().skip(1).collect();
-    hold(&urls, Terms::new("report", Duration::from_secs(30)), Duration::from_secs(12))
+    hold(&urls, Terms::new("lock:report", Duration::from_secs(30)), Duration::from_secs(12))
 }
 
 pub(crate) fn hold(urls: &[String], terms: Terms, work: Duration) -> Result<(), Box<dyn Error>> {
