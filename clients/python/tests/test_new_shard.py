@@ -4,15 +4,16 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+import redis
+import valkey
 from conftest import Front, cluster_clients
 from servers import Server, move_slot
 
 import redislock
+from redislock._connecting.client_library import pool_arguments
 
-KEY = "orders:42"
+KEY = "moving"
 Cluster = tuple[Server, Server]
-
-pytestmark = cluster_clients
 
 
 def new_lock(front: Front, cluster: Cluster, **options: Any) -> Any:
@@ -44,6 +45,7 @@ def call_during_migration(front: Front, cluster: Cluster, call: Callable[[], Any
 
 
 @pytest.mark.parametrize("token", [None, "job-7"])
+@cluster_clients
 def test_a_request_is_retried(front, cluster, token):
     lock = new_lock(front, cluster, timeout=600)
 
@@ -51,6 +53,7 @@ def test_a_request_is_retried(front, cluster, token):
     assert cluster[1].holders(KEY)[0]["fence"] == lock.fence
 
 
+@cluster_clients
 def test_a_wait_goes_on(front, cluster):
     cluster[0].call("LOCK.ACQUIRE", KEY, "rival", 600_000)
     waiter = front.start(new_lock(front, cluster, timeout=600).acquire)
@@ -64,6 +67,7 @@ def test_a_wait_goes_on(front, cluster):
     assert front.result(waiter)
 
 
+@cluster_clients
 def test_a_renewal_is_retried(front, cluster):
     lock = front.enter(new_lock(front, cluster, timeout=600))
 
@@ -71,6 +75,7 @@ def test_a_renewal_is_retried(front, cluster):
     assert 0 < cluster[1].admin.pttl(KEY) <= 300_000
 
 
+@cluster_clients
 def test_a_release_is_retried(front, cluster):
     lock = front.enter(new_lock(front, cluster, timeout=600))
 
@@ -78,15 +83,17 @@ def test_a_release_is_retried(front, cluster):
     assert not cluster[1].holders(KEY)
 
 
+@cluster_clients
 def test_a_guarded_write_runs_once(front, cluster):
     if not cluster[0].guards:
         pytest.skip("this server has no LOCK.GUARD")
 
     lock = front.enter(new_lock(front, cluster, timeout=600))
 
-    assert call_during_migration(front, cluster, lambda: lock.guarded("INCR", "{orders:42}:count")) == 1
+    assert call_during_migration(front, cluster, lambda: lock.guarded("INCR", "{moving}:count")) == 1
 
 
+@cluster_clients
 def test_an_attribute_error_of_the_program_is_not_retried(front, cluster):
     lock = front.enter(new_lock(front, cluster, timeout=600))
     span = None
@@ -96,3 +103,16 @@ def test_an_attribute_error_of_the_program_is_not_retried(front, cluster):
         front.do(lock.reacquire())
 
     assert cluster[0].calls("lock.renew") == 1
+
+
+@pytest.mark.parametrize("front", [redis.RedisCluster, valkey.ValkeyCluster], indirect=True)
+def test_the_pool_gives_no_connection_to_two_threads_afterwards(front, cluster):
+    lock = front.enter(new_lock(front, cluster, timeout=600))
+    pool = lock._link.source()
+    call_during_migration(front, cluster, lock.release)
+
+    connections = {pool.get_connection(*pool_arguments(type(pool))) for _ in range(10)}
+    for connection in connections:
+        connection.disconnect()
+
+    assert len(connections) == 10
