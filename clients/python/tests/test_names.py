@@ -25,6 +25,13 @@ def test_owners_and_connections_name_host_process_and_program(front, server):
     front.do(lock.release())
 
 
+def test_an_owner_has_128_bits_from_the_systems_random_source(one_server, monkeypatch):
+    monkeypatch.setattr(os, "urandom", lambda size: b"\xab" * size)
+
+    with redislock.Lock(one_server.admin, "orders:42", timeout=60):
+        assert one_server.holders("orders:42")[0]["owner"] == f"{origin()}/{'ab' * 16}"
+
+
 @one_of_each
 def test_a_name_that_the_user_has_chosen_stays(front, one_server):
     client = front.client(one_server.port, client_name="billing")
