@@ -59,6 +59,10 @@ impl HolderRound {
         self.is_decided
     }
 
+    pub(crate) fn has_granted(&self, node: usize) -> bool {
+        self.votes.get(node).is_some_and(Vote::is_grant)
+    }
+
     /// Whether all nodes have answered.
     pub fn is_complete(&self) -> bool {
         self.awaited.is_empty()

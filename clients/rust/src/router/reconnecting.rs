@@ -29,13 +29,17 @@ impl Router {
 
     /// Closes a connection that has broken, could not be opened, or is no longer needed.
     pub(crate) fn close(&mut self, connection: ConnectionId, why: &Failure) {
-        let Some(Connection { server, role, is_open, queue }) = self.cx.connections.close(connection) else {
+        let Some(Connection { server, role, is_open, queue, overdue_renewals }) =
+            self.cx.connections.close(connection)
+        else {
             return;
         };
 
         // Written commands may still arrive. The coordinator must know that before it reacts to their failure.
         let mut may_orphan_waiter = false;
         if is_open {
+            self.events.extend(overdue_renewals.into_values().map(Event::Stray));
+
             for request in queue.iter().map(|id| &self.requests[*id]) {
                 may_orphan_waiter |= self.may_orphan_waiter(request);
                 self.events.extend(request.transmit().cloned().map(Event::Stray));

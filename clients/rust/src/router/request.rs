@@ -166,6 +166,13 @@ impl Request {
         self.times_sent > 0
     }
 
+    /// Returns its transmit if it is a renewal that was sent. A late one can shorten the lease.
+    pub(super) fn sent_renewal(&self) -> Option<Transmit> {
+        let is_renewal = matches!(self.operation, Ask::Renew { .. } | Ask::Confirm { .. });
+
+        self.transmit().filter(|_| is_renewal && self.was_sent()).cloned()
+    }
+
     pub(super) fn was_resent(&self) -> bool {
         self.times_sent > 1
     }

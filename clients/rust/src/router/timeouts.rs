@@ -16,10 +16,10 @@
 //!
 //! [`reconnecting`](super::reconnecting) decides what becomes of the requests of a closed connection.
 
-use super::Router;
 use super::connections::ConnectionId;
 use super::errors::{Failure, unreachable};
 use super::message::RequestId;
+use super::{Event, Router};
 
 impl Router {
     /// Applies the table above to all requests whose timers have run out.
@@ -47,7 +47,9 @@ impl Router {
         match request.connection() {
             None => self.time_out_without_connection(id, no_reply),
             Some(connection) if request.is_in_background() => self.close(connection, &no_reply),
-            Some(connection) if Some(connection) == shared => self.time_out_on_shared(id, no_reply),
+            Some(connection) if Some(connection) == shared => {
+                self.time_out_on_shared(id, connection, no_reply)
+            }
             Some(connection) => self.time_out_on_pooled(id, connection, no_reply),
         }
     }
@@ -69,7 +71,7 @@ impl Router {
         self.finish(id, Err(why));
     }
 
-    fn time_out_on_shared(&mut self, id: RequestId, no_reply: Failure) {
+    fn time_out_on_shared(&mut self, id: RequestId, connection: ConnectionId, no_reply: Failure) {
         // The server replies in order. While it works through earlier requests, each reply restarts this one's timeout.
         let request = &mut self.requests[id];
         let restarted = self.servers[request.server].shared.last_progress().after(request.timeout);
@@ -83,6 +85,10 @@ impl Router {
         let request = &mut self.requests[id];
         if self.cx.now < request.give_up_at {
             return request.set_deadline(request.give_up_at, &mut self.cx);
+        }
+
+        if let Some(renewal) = request.sent_renewal() {
+            self.cx.connections.overdue_renewals(connection).insert(id, renewal);
         }
 
         // A release or a downgrade must still reach the server. A ping stays so that its timer can close a dead connection.
@@ -104,6 +110,9 @@ impl Router {
             self.report_result(id, Err(no_reply.clone()));
             self.close(connection, &no_reply);
         } else {
+            // Later renewals use other connections, so they can overtake this one while its connection is open.
+            self.events.extend(request.sent_renewal().map(Event::Stray));
+
             // It may still be granted. So it stays on its connection, where its release can follow it.
             self.fail_and_continue(id, no_reply);
         }

@@ -149,7 +149,10 @@ impl Lock {
         // Contention is reported once, when the acquisition ends.
         self.holds.saw_contention = result.is_some() && acquisition.met_others;
         if self.holds.count == 0 {
-            // A backoff may have generated a new owner.
+            // A backoff may have generated a new owner, whose lease the old owner's renewals can't shorten.
+            if self.terms.owner != acquisition.terms.owner {
+                self.nodes.iter_mut().for_each(NodeLease::forget_unanswered_renewals);
+            }
             self.terms = acquisition.terms.clone();
         }
 
@@ -173,17 +176,21 @@ impl Lock {
         let Some(HoldRequest { call, acquisition }) = self.holds.request.take() else { return };
         self.update_node_leases(won, &acquisition);
 
+        // A single node may have granted from its queue, which leaves no vote.
+        let has_granted = |node| self.nodes.len() == 1 || acquisition.token_at(node).is_some();
         let terms = &acquisition.terms;
+        let reliable_ttl = self.reliable_ttl(terms.ttl, has_granted);
+
         if self.holds.count == 0 {
             self.fence = won.fence;
             self.metrics.note_grant(cx.now);
             self.lease.at_most = won.started.after(terms.max_hold);
         } else if terms.upgrades {
-            self.apply_upgrade(won, &acquisition);
+            self.apply_upgrade(won, &acquisition, reliable_ttl);
         }
 
         self.holds.count += 1;
-        self.lease.prolong(terms.ttl, won.started);
+        self.lease.prolong(reliable_ttl, won.started);
         self.holds.unaccepted.push(call);
         cx.finish_call(call, Ok(()));
     }
@@ -206,14 +213,14 @@ impl Lock {
         }
     }
 
-    fn apply_upgrade(&mut self, won: &Won, acquisition: &Acquisition) {
+    fn apply_upgrade(&mut self, won: &Won, acquisition: &Acquisition, reliable_ttl: Duration) {
         self.fence = won.fence;
         self.permits = 1;
         Arc::make_mut(&mut self.terms).mode = Mode::Exclusive;
 
         // Suppose that nodes A and B have granted the upgrade, and B and C a concurrent renewal. C's lease is still shared,
         // so the exclusive majority ends with A's lease. So no renewal so far may count from later than the upgrade.
-        self.lease.cut(acquisition.terms.ttl, won.started);
+        self.lease.cut(reliable_ttl, won.started);
         for round in &mut self.rounds {
             round.voting.started = round.voting.started.min(won.started);
         }

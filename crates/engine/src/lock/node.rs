@@ -1,7 +1,7 @@
 //! What a holder knows about its lease at one node.
 //!
 //! A lock needs only a majority, so any one node may lack the lease, or have an outdated one. The holder then
-//! [reacquires](super::reacquiring) the lock there. This file tracks five facts:
+//! [reacquires](super::reacquiring) the lock there. This file tracks six facts:
 //!
 //! | fact | from | until | consequence |
 //! |---|---|---|---|
@@ -10,6 +10,7 @@
 //! | it has the lock's token | an acquisition records it there | reacquiring, or a later hold without it | a lower token casts doubt on its mode |
 //! | it is bound to the connection | a grant with `SESSION` | a disconnect | it counts for the session |
 //! | an early renewal is due | a failed request, or a reconnect | any grant | that renewal starts the reacquiring |
+//! | a renewal may arrive late | it gets no reply | the lock has a new owner | no grant counts for more than its TTL |
 
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(super) struct NodeLease {
     has_token: bool,
     /// If the lease is bound to the current connection: when we last sent a request that the node has granted.
     binding_confirmed_at: Option<Moment>,
+    /// The shortest TTL among the renewals without `GT` that got no reply.
+    unanswered_ttl: Option<Duration>,
 
     /// When to renew ahead of schedule. The renewal shows whether the node lacks the lease, and then we reacquire it.
     early_renewal_at: Option<Moment>,
@@ -104,6 +107,22 @@ impl NodeLease {
         if self.has_token && token < lock_token {
             self.mode = ModeCheck::NeedsReacquiring;
         }
+    }
+}
+
+/// Late renewals: one that got no reply may arrive at any time, and set the lease to its own TTL.
+impl NodeLease {
+    /// Returns how long a lease of `ttl` is sure to last at this node.
+    pub(super) fn reliable_ttl(&self, ttl: Duration) -> Duration {
+        self.unanswered_ttl.map_or(ttl, |unanswered| unanswered.min(ttl))
+    }
+
+    pub(super) fn record_unanswered_renewal(&mut self, ttl: Duration) {
+        self.unanswered_ttl = Some(self.reliable_ttl(ttl));
+    }
+
+    pub(super) fn forget_unanswered_renewals(&mut self) {
+        self.unanswered_ttl = None;
     }
 }
 

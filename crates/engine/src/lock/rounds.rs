@@ -21,7 +21,6 @@ use crate::events::{Call, Ending, Report};
 use crate::holder_round::HolderRound;
 use crate::question::{Answer, Ask, Id};
 use crate::terms::Terms;
-use crate::time::Moment;
 use crate::votes::Vote;
 
 impl Lock {
@@ -128,14 +127,18 @@ impl Lock {
     /// Counts a vote, and finishes the round if the vote decides it.
     fn count_vote(&mut self, index: usize, ask: Ask, answer: Answer, cx: &mut LockContext) {
         // The round reclaims the lease only if it gets a token. That is a new command, so it names the current one.
-        let reclaim_token = self.may_reclaim(cx.now).then_some(self.fence);
+        let reclaim_token = self.may_reclaim().then_some(self.fence);
         let round = &mut self.rounds[index];
 
-        if let Some(result) = round.voting.answer(ask, answer, reclaim_token, cx) {
-            let call = round.call;
-            let started = round.voting.started;
-            self.finish_round(call, ask, started, result, cx);
+        let call = round.call;
+        let Some(result) = round.voting.answer(ask, answer, reclaim_token, cx) else { return };
+
+        if let (Ask::Renew { ttl, .. }, Ok(())) = (ask, &result)
+            && self.lost.is_none()
+        {
+            self.apply_renewal(ttl, index);
         }
+        self.finish_round(call, ask, result, cx);
     }
 
     /// Turns a renewal's grant into a refusal if the node may have only a shared lease for our exclusive lock.
@@ -174,12 +177,11 @@ impl Lock {
         }
     }
 
-    /// Applies the result of a round that began at `started`, and gives it to the caller.
+    /// Reacts to a round that has failed or ended the lock, and gives the caller its result.
     pub(super) fn finish_round(
         &mut self,
         call: Option<Call>,
         ask: Ask,
-        started: Moment,
         mut result: Result<(), Error>,
         cx: &mut LockContext,
     ) {
@@ -191,7 +193,6 @@ impl Lock {
         match (ask, &result) {
             (Ask::Release, _) if self.holds.count == 0 => self.report_last_release(&result, cx),
             (_, Err(Error::Lost(reason))) => self.lose(reason.clone(), cx),
-            (Ask::Renew { ttl, .. }, Ok(())) => self.apply_renewal(ttl, started),
             (Ask::Renew { .. }, Err(error)) => self.retry_renewal_soon(error, cx),
             _ => {}
         }

@@ -44,8 +44,6 @@ pub(super) struct Renewals {
     pub(super) queue: VecDeque<Renewal>,
     /// Whether another `Lock` with the same owner and key has sent a release, which may have ended this lease, too.
     pub(super) may_have_been_released: bool,
-    /// The shortest TTL among the renewals that got no reply. They may still arrive, and shorten the lease.
-    pub(super) unanswered_ttl: Option<Duration>,
     /// Whether a node has a new primary, and no renewal has succeeded since.
     pub(super) is_after_failover: bool,
 }
