@@ -1,16 +1,16 @@
 import { Connection } from "./connection.js";
 import { outsideContext } from "./context.js";
 import { type Arg, ignore, type Topology } from "./drivers/driver.js";
-import { codeOf, NoAnswerError } from "./errors.js";
+import { codeOf, NoAnswerError, type Redirection } from "./errors.js";
 import { Pacer, type Route } from "./pacer.js";
 import { ANSWER_TIME, type Cancel, later, now, SUSPICION_TIME, within } from "./time.js";
 
 /** After the first informant has answered, the others have this many milliseconds. */
 const STRAGGLER_TIME = 300;
-/** A connection is closed after this many milliseconds without a renewal. That outlasts a third of the default ttl. */
+/** A connection is closed after this many milliseconds without a command. That outlasts a third of the default ttl. */
 const IDLE_TIME = 15_000;
 
-/** A private connection for renewals. */
+/** A private connection for renewals, and for commands that a cluster has redirected. */
 export class BypassConnection implements Route {
   readonly renewals = new Pacer();
   lacksGtUntil = 0;
@@ -57,17 +57,31 @@ export class Bypass {
 
   /** A connection to the primary of `key`. */
   async to(key: Arg): Promise<BypassConnection> {
-    const address = await this.#primaryOf(key);
-    if (!this.#isClientOpen()) throw new NoAnswerError("the client is closed");
+    const route = this.#connectionTo(await this.#primaryOf(key));
 
     // The connection goes on opening, while the caller asks whether its server has been replaced.
-    const route = this.#connections.get(address) ?? outsideContext(() => this.#open(address));
     await within(route.connection.ready, SUSPICION_TIME);
     return route;
   }
 
+  /** Sends a command once, to the node that a redirection names. The program's client may not know that node yet. */
+  async follow({ code, address }: Redirection, command: Arg[]): Promise<unknown> {
+    const route = this.#connectionTo(address);
+    await route.connection.ready;
+
+    // ASKING counts only for the next command, so nothing may be awaited in between. If it fails, the command fails, too.
+    if (code === "ASK") route.connection.send(["ASKING"]).catch(ignore);
+    return route.ask(command);
+  }
+
   close(): void {
     for (const { connection } of this.#connections.values()) connection.close();
+  }
+
+  #connectionTo(address: string): BypassConnection {
+    if (!this.#isClientOpen()) throw new NoAnswerError("the client is closed");
+
+    return this.#connections.get(address) ?? outsideContext(() => this.#open(address));
   }
 
   #open(address: string): BypassConnection {

@@ -10,6 +10,7 @@ import {
   isTransient,
   messageOf,
   NoAnswerError,
+  redirectionIn,
   UnexpectedReplyError,
   withoutLogin,
 } from "./errors.js";
@@ -72,8 +73,8 @@ export class Link {
 
   /** Sends a command through the program's client. */
   ask(key: Arg, command: Arg[]): Promise<unknown> {
-    const reply = this.driver.send(key, command);
-    return within(this.driver.isCluster ? this.#unlessReplaced(key, reply) : reply, ANSWER_TIME, EXPLAINED);
+    const reply = this.driver.isCluster ? this.#askCluster(key, command) : this.driver.send(key, command);
+    return within(reply, ANSWER_TIME, EXPLAINED);
   }
 
   /** Calls `attempt` again after transient errors, as `patience` says. */
@@ -186,6 +187,18 @@ export class Link {
       if (codeOf(error)) return; // any reply shows that there is a connection
       throw (error instanceof NoAnswerError && this.outage(key, error.message)) || error;
     }
+  }
+
+  /** Follows the ASK of a migrating slot, unless the driver's library has done that. */
+  #askCluster(key: Arg, command: Arg[]): Promise<unknown> {
+    const reply = this.driver.send(key, command).catch((error) => {
+      const redirection = redirectionIn(error);
+      if (redirection?.code !== "ASK") throw error;
+
+      return this.bypass.follow(redirection, command);
+    });
+
+    return this.#unlessReplaced(key, reply);
   }
 
   /** A node that is dead does not say who has its keys now. So this asks the others, and gives up if it was replaced. */

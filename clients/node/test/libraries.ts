@@ -70,7 +70,7 @@ export const nodeRedis: Library = {
   },
 };
 
-const ioredis5: Library = {
+export const ioredis5: Library = {
   name: "ioredis 5.0.0",
   async open(port) {
     const client = quiet(new Redis5.default(port, "127.0.0.1"));
