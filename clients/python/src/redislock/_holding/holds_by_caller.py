@@ -1,4 +1,23 @@
-"""Which acquisition a task or thread means, when several use one lock object."""
+"""Decides which acquisition a task or thread means, when several use one lock object.
+
+`lock.release()` has no argument that says what to release. Suppose that the tasks Anna and Ben share a lock object.
+Anna's lease expires, and Ben acquires the lock. With one token for the whole object, Anna's late `release` would free
+Ben's lock. But one token for each task is too strict: with redis-py, programs acquire in one task and release in
+another.
+
+So each acquisition is a `Hold`. A `Ticket` in the caller's `contextvars` context leads to it, and a child task inherits
+that ticket. The lock object's `Local` has all holds, and chooses by these rules:
+
+1. A caller means its own hold until that is released, even if the lease is lost. So Anna's release fails.
+2. Any other caller means the latest hold, so that one task can release for another. With `per_thread`, that is the
+   latest hold of its thread, and a thread that has never acquired means none.
+3. If a child task acquires a lock again that its parent has lost, the parent goes on with that `successor`, unless the
+   child is going to release it (`Hold.replace`, `Hold.current`).
+4. If the parent acquires it again, a child that renews for it moves on to the new hold (`Local.catch_up`).
+
+Start at `Local.keep` and `Local.hold`, which are all that most programs need. Nothing here sends a command.
+`tests/test_one_object.py` has programs for these rules.
+"""
 
 import os
 import threading
@@ -16,23 +35,30 @@ from .lease import Lease
 class Hold:
     """An acquisition. It has no token after its release, and no lease if another lock object acquired it."""
 
+    # The owner, as `lock.local.token` shows it. A grant or the program sets it, and `Local.clear` removes it.
     token: Any = None
     lease: Lease | None = None
-    # The thread or task that called `acquire`.
+    # Who called `acquire`: a thread's id, a greenlet, or a weak reference to a task.
     caller: object = None
+
+    # The lock (`_lock.py`) changes these three.
+    # Whether a `with` block is open, whose end will release this hold.
     in_block: bool = False
+    # Whether the lease was over when the block ended. The block reports that even if its release gets no reply.
     was_lost_in_block: bool = False
-    # How often the caller has entered it again through the same lock object.
+    # How many nested acquisitions of a reentrant lock are open on the same lock object.
     reentries: int = 0
-    # If a child task has taken the lock again on the same object: the child's hold.
+
+    # `replace` sets these three, for rule 3.
+    # In a parent's hold: the hold of the child task that has acquired the lock again.
     successor: "Hold | None" = None
-    # In that child's hold: the parent's hold.
+    # In that child's hold: the parent's hold. It is weak, since a cycle would keep a dropped lock renewed.
     replaced: "weakref.ref[Hold] | None" = None
-    # Whether the caller queued behind the hold that it has replaced. Then it wanted the lock for itself.
+    # Whether the child queued while the parent's lease seemed valid. Then it wanted the lock for itself.
     is_rival: bool = False
 
     def is_open(self) -> bool:
-        """Whether its release is still to come."""
+        """Whether its release is still to come. After `do_acquire`, a hold has a lease but no token."""
         return self.token is not None or (self.lease is not None and not self.lease.released)
 
     def is_inherited(self) -> bool:
@@ -44,8 +70,14 @@ class Hold:
         return self.lease is not None and self.lease.is_lost()
 
     def replace(self, inherited: "Hold", was_over: bool) -> None:
-        """Lets the task that has lost the inherited hold go on with this one, if a child task has acquired it."""
+        """Lets the task that has lost the inherited hold go on with this one, if a child task has acquired it.
+
+        The asyncio lock calls this after a grant. `was_over` says whether the loss was known when `acquire` was called.
+        """
+        # A child may acquire many times, but the parent's ticket still leads to the first hold.
         first = (inherited.replaced and inherited.replaced()) or inherited
+
+        # A task that acquires again has a new ticket. A parent that has released in time has nothing to go on with.
         if first.caller == self.caller or not (first.is_open() or first.is_lost()):
             return
 
@@ -58,6 +90,8 @@ class Hold:
         successor = self.successor
         if successor is None or not successor.is_open() or successor.in_block:
             return self
+
+        # The parent's late release must not free a lock under which a rival works. One that has ended can't release.
         return self if successor.is_rival and _is_running(successor.caller) else successor
 
 
@@ -67,12 +101,17 @@ def _is_running(caller: object) -> bool:
 
 
 class Ticket:
-    """Stands for a hold in a context. The hold itself would outlive a dropped lock there, and stay renewed."""
+    """Stands for a hold in a context.
+
+    A lease is renewed for as long as something refers to it, and a context can outlive the lock object. If the context
+    had the hold itself, a lock that the program has dropped would stay held. So only `Local` has the holds.
+    """
 
     # Where the hold is kept, under this ticket's id. A WeakKeyDictionary for each lock would be much slower.
     local: "weakref.ref[Local] | None" = None
 
     def __del__(self) -> None:
+        # Otherwise the holds of ended tasks would pile up, and a new ticket with this id would lead to one.
         if self.local and (local := self.local()):
             local._holds.pop(id(self), None)
 
@@ -84,6 +123,7 @@ class Local:
     """`lock.local`. A task or thread sees its own acquisition. One that has none sees the latest, as in redis-py."""
 
     # A context never forgets a variable. So new locks use the variables of dropped locks.
+    # A ticket that is left in such a variable does no harm, since the new lock has no hold under its id.
     _spare: ClassVar[list[ContextVar[Ticket]]] = []
 
     def __init__(self, per_thread: bool):
@@ -91,15 +131,23 @@ class Local:
             self._ticket = self._spare.pop()
         except IndexError:
             self._ticket = ContextVar("redislock", default=_NO_TICKET)
+
+        # The holds by the id of their ticket. `_assign` adds an entry, and the end of the ticket removes it.
         self._holds: dict[int, Hold] = {}
+        # Its attribute `hold` is the latest acquisition, for rule 2. `keep` sets it, and a release leaves it.
         self._latest: Any = threading.local() if per_thread else SimpleNamespace()
+        # The latest lease of all threads, so that a monitoring thread can read `lost`. `keep` sets it.
         self._of_any_thread: weakref.ref[Lease] | None = None
 
     def __del__(self) -> None:
         self._spare.append(self._ticket)
 
     def begin(self) -> Ticket:
-        """The caller's ticket for a grant that another task may get. Until then the caller keeps what it holds."""
+        """The caller's ticket for a grant that another task may get. Until then the caller keeps what it holds.
+
+        `shield(lock.acquire())` runs in a new task, which can't change the caller's context. So the caller gets its
+        ticket first, and that task passes it to `keep`.
+        """
         ticket = Ticket()
         if own := self.own():
             self._assign(ticket, own)
@@ -124,7 +172,7 @@ class Local:
         return hold.current() if hold and hold.successor else hold
 
     def hold(self) -> Hold:
-        """What the caller may renew and release."""
+        """What the caller may renew and release, by rules 1 and 2. An empty hold if there is nothing."""
         latest: Hold | None = getattr(self._latest, "hold", None)
         if latest is None:
             return Hold()
@@ -135,13 +183,16 @@ class Local:
     def catch_up(self, is_exclusive: bool) -> None:
         """Has a task that inherited a lease go on with the next one of the same caller, once the first is over.
 
-        That is the task that renews in a leader's loop. A lease that another task has acquired stays that task's.
+        For example, a leader starts a task that renews, loses the lock, and acquires it again. Without this, that task
+        would keep renewing the lost lease. A lease that another caller has acquired stays that caller's.
         """
         own = self.own()
         latest: Hold | None = getattr(self._latest, "hold", None)
         if own is None or latest is None or own is latest or own.caller is None or own.caller != latest.caller:
             return
+
         # A later exclusive grant proves that the earlier lease is over, even if nobody has noticed yet.
+        # Two shared leases can both be valid, and the task must then keep renewing its own.
         if is_exclusive or (own.lease is not None and own.lease.is_lost()):
             self._assign(Ticket(), latest)
 
@@ -150,6 +201,7 @@ class Local:
         hold.token = None
 
         # A task that has released the successor of its own hold has nothing left to release.
+        # Without this, `current` would take it back to its lost hold, which is still open.
         own = self._holds.get(id(self._ticket.get())) if hold.replaced else None
         if own is not None and own.successor is hold:
             self._holds[id(self._ticket.get())] = hold
@@ -170,6 +222,8 @@ class Local:
     @token.setter
     def token(self, token: Any) -> None:
         hold = self.hold()
+
+        # If the token is that of the present lease, a new hold would lack that lease's deadline and fencing token.
         if token is None or (hold.lease and not hold.lease.released and hold.lease.is_of(token)):
             hold.token = token
         else:
@@ -183,6 +237,7 @@ class ReplacedLocal(Local):
         super().__init__(per_thread=False)
         self.replacement = replacement
         self._encode = encode
+        # `keep` adds each grant, and removes the holds that are over, so that they don't pile up.
         self._by_owner: dict[bytes, Hold] = {}
 
     def keep(self, ticket: Ticket, hold: Hold) -> None:
