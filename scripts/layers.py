@@ -2,7 +2,8 @@
 """Checks that imports go down only.
 
 In src and in the core, a layer may import only the layers that ARCHITECTURE.md lists below it. There and in the
-other crates of CRATES, no files may import each other, directly or through others. Tests are left out.
+other crates of CRATES, no files may import each other, directly or through others. In the CLI, only main.rs may import
+a subcommand. Tests are left out.
 """
 
 import re
@@ -13,7 +14,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 LAYERED = ["src", "crates/core/src"]
-CRATES = [*LAYERED, "crates/engine/src", "crates/redlock/src", "clients/cli/src"]
+CLI = "clients/cli/src"
+CRATES = [*LAYERED, "crates/engine/src", "crates/redlock/src", CLI]
+SUBCOMMANDS = ["detached", "doctor", "exec", "inspect", "top"]
 
 # A module's path within its crate, such as ("ffi", "context").
 Module = tuple[str, ...]
@@ -99,6 +102,17 @@ def upward_imports(crate: str, graph: dict[Module, set[Module]], files: dict[Mod
                 yield f"{files[module].relative_to(ROOT)} imports {files[target].relative_to(ROOT)}, which is above it"
 
 
+def imports_of_subcommands(graph: dict[Module, set[Module]], files: dict[Module, Path]) -> Iterator[str]:
+    """A message for each import of a subcommand by another one, or by the code that they share."""
+    for module, imports in graph.items():
+        for target in sorted(imports):
+            subcommand = target[0] if target else None
+
+            if subcommand in SUBCOMMANDS and module[0] not in (subcommand, "main"):
+                importer = files[module].relative_to(ROOT)
+                yield f"{importer} imports {files[target].relative_to(ROOT)}, which belongs to `{subcommand}` alone"
+
+
 def problems() -> Iterator[str]:
     """A message for each violation."""
     for crate in CRATES:
@@ -107,6 +121,8 @@ def problems() -> Iterator[str]:
 
         if crate in LAYERED:
             yield from upward_imports(crate, graph, files)
+        if crate == CLI:
+            yield from imports_of_subcommands(graph, files)
 
         try:
             TopologicalSorter(graph).prepare()
