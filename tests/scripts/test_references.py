@@ -26,6 +26,7 @@ SHIPPED_FILES = [
 
 RELEASED_REFERENCES = {
     "access.md": ["What operators' tools need"],
+    "cluster.md": ["If a migration breaks off"],
     "commands.md": ["RECLAIM"],
     "containers.md": ["The server's image", "Kubernetes", "Init containers"],
     "existing-servers.md": ["Step 2: turn the safety settings on", "Turning on the append-only file"],
@@ -40,6 +41,7 @@ RELEASED_REFERENCES = {
         "Removing the module",
     ],
     "monitoring.md": ["INFO", "Prometheus and Grafana"],
+    "recovery.md": ["When two of three servers are lost"],
     "redlock.md": ["Change the nodes"],
     "sentinel.md": ["systemd"],
     "settings.md": ["changing a setting"],

@@ -5,7 +5,7 @@ use super::facts::Facts;
 /// A warning for each finding that can mean that only one server of a group has survived. Without it, the advice to
 /// start the missing servers could erase the survivor's data.
 pub(super) const LOST_SERVERS: &str = "If two of three servers are lost, read \"When two of three servers are lost\" in \
-    docs/maintenance.md before you start any of them: an outdated one can become the primary, and erase newer data.";
+    docs/recovery.md before you start any of them: an outdated one can become the primary, and erase newer data.";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
