@@ -195,6 +195,20 @@ fn wait_for_all_waits_for_a_daemon_after_each_interruption() {
     });
 }
 
+#[test]
+fn wait_for_all_waits_for_a_worker_that_a_launcher_has_left_under_nohup() {
+    concurrently(Interruption::ALL, |interruption| {
+        let mut job = start_job("--wait-for-all", &format!("(nohup sh daemon >/dev/null 2>&1 &); {SCRIPT}"));
+        let worker = job.wait_for_daemon();
+
+        interruption.apply(&mut job);
+        wait_for_polls();
+        job.finish();
+
+        assert_waits_for_process(&mut job, worker);
+    });
+}
+
 /// In the third script, the command leads a process group of its own, as it does in a new PID namespace.
 #[test]
 fn the_rest_of_the_group_gets_one_sigterm_after_sigkill_to_the_command_and_keeps_the_lock() {
