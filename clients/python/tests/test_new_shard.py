@@ -1,5 +1,6 @@
 """The first slot moves to a new shard. Until it has arrived, ASK names a node that the clients don't know."""
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -32,7 +33,8 @@ def begin_migration(cluster: Cluster) -> None:
 
 
 def redirections(cluster: Cluster) -> int:
-    return cluster[0].admin.info("errorstats").get("errorstat_ASK", {}).get("count", 0)
+    found = re.search(r"errorstat_ASK:count=(\d+)", cluster[0].call("INFO", "errorstats"))
+    return int(found[1]) if found else 0
 
 
 def call_during_migration(front: Front, cluster: Cluster, call: Callable[[], Any]) -> Any:
