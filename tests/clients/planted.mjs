@@ -5,6 +5,13 @@ const { Redis } = createRequire(process.argv[1])("ioredis");
 
 const seen = new Set();
 const isRepeated = (owner) => seen.has(owner) || !seen.add(owner);
+/** By key: the owner of the latest request. */
+const owners = new Map();
+
+async function ignoreFirstKey(words, send) {
+  const reply = await send(words);
+  return words[0] === "LOCK.MRENEW" ? reply.with(0, reply[1]) : reply;
+}
 
 /** Each gets the words of a request, a function that sends words, and one that sends them on a new connection. */
 const faults = {
@@ -29,6 +36,15 @@ const faults = {
   "4-takes-null-for-a-renewal": async (words, send) =>
     (await send(words)) ?? (words[0] === "LOCK.RENEW" ? Number.MAX_SAFE_INTEGER : null),
 
+  "4-ignores-the-first-key": ignoreFirstKey,
+
+  "5-ignores-the-first-key-after-held": ignoreFirstKey,
+
+  "5-gives-up-after-ask": (words, send) =>
+    send(words).catch((error) => {
+      throw error.message.startsWith("ASK") ? new Error("ERR unknown node") : error;
+    }),
+
   "5-counts-a-repeat-twice": (words, send) =>
     send(words.includes("HOLD") ? words.toSpliced(words.indexOf("HOLD"), 2) : words),
 
@@ -39,10 +55,24 @@ const faults = {
   "6-never-repeats-a-release": async (words, send) =>
     words[0] === "LOCK.RELEASE" && isRepeated(words[2]) ? null : send(words),
 
+  "6-repeats-a-release-for-the-next-owner"(words, send) {
+    const [name, key, owner] = words;
+    if (name === "LOCK.REENTER") owners.set(key, owner);
+
+    return send(name === "LOCK.RELEASE" ? words.with(2, owners.get(key)) : words);
+  },
+
   "7-repeats-a-guarded-write": (words, send, sendAnew) => send(words).catch(() => sendAnew(words)),
 
   "8-never-reclaims": (words, send) =>
     send(words.includes("RECLAIM") ? words.toSpliced(words.indexOf("RECLAIM"), 2) : words),
+
+  "8-reclaims-after-the-deadline": (words, send) => send(words).catch(() => send([...words, "RECLAIM", "1"])),
+
+  // A new connection is in database 0.
+  "9-forgets-the-database": (words, _, sendAnew) => sendAnew(words),
+
+  "9-guards-in-another-database": (words, send, sendAnew) => (words[0] === "LOCK.GUARD" ? sendAnew : send)(words),
 };
 
 const fault = faults[process.env.PLANTED];

@@ -1,34 +1,24 @@
-"""Tests the suite: with a fault of planted.mjs in the rules 1 to 8, or a dead server, it must fail and say why."""
+"""Tests the suite: with a fault of planted.toml, or a dead server, it must fail and say why.
+
+The arguments are the names of faults. Without any, all are planted.
+"""
 
 import os
 import shlex
+import shutil
 import subprocess
 import sys
-from typing import NamedTuple
+import tempfile
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 
 from suite import HERE, build
 
-
-class Catch(NamedTuple):
-    """The scenario that must fail, and a part of its report."""
-
-    scenario: str
-    report: str
-
-
-CAUGHT_BY = {
-    "1-one-owner-for-all": Catch("each_acquisition", "expected refused, got granted"),
-    "2-waits-with-the-full-ttl": Catch("a_grant_that_nobody_hears", "the lease is longer than 30 s"),
-    "3-relies-on-a-longer-lease": Catch("a_lease_counts_from_before_the_request TAKE", "expected lost, got ok"),
-    "3-overrates-an-outcome": Catch("a_lease_counts_from_before_the_read", "expected lost, got ok"),
-    "4-takes-null-for-a-renewal": Catch("a_broken_lock_is_lost_at_the_next_call renew", "expected lost, got ok"),
-    "5-counts-a-repeat-twice": Catch("a_grant_whose_reply_is_lost", "'holds': 2"),
-    "5-takes-an-outage-for-a-refusal": Catch("an_outage_is_no_refusal OOM", "expected error, got refused"),
-    "6-leaves-a-cancelled-wait": Catch("a_cancelled_wait_leaves_the_queue_while", "the server still shows"),
-    "6-never-repeats-a-release": Catch("a_request_that_arrives_after_the_release", "the server still shows"),
-    "7-repeats-a-guarded-write": Catch("a_guarded_write", "expected error, got ok"),
-    "8-never-reclaims": Catch("a_reclaim_that_is_refused_is_a_transient_error not-on-record", "does not reclaim"),
-}
+FAULTS = tomllib.loads((HERE / "planted.toml").read_text())
+# The runs mostly wait. But on a machine that is too busy, a client seems to keep the drift allowance that it lacks.
+CONCURRENT_RUNS = 10
 
 DRIVER_THAT_ENDS_THE_SERVER = """
 import socket, sys
@@ -40,11 +30,38 @@ sys.stdin.read()
 """
 
 
-def play(driver: str, fault: str) -> subprocess.Popen[str]:
-    rule = fault.partition("-")[0]
-    scenario = f"rule{rule} {CAUGHT_BY[fault].scenario}"
-    command = [str(HERE / "run.sh"), "--driver", f"PLANTED={fault} {driver}", "-k", scenario]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+def edited_copy(driver: Path, folder: Path, file: str, old: str, new: str) -> Path:
+    """Copies the driver and its package into the folder, edits one file there, and gives the path of that driver."""
+    package = driver.parent
+    shutil.copytree(package / "dist", folder / "dist")
+    shutil.copy(package / "package.json", folder)
+    (folder / "node_modules").symlink_to(package / "node_modules")
+
+    target = folder / "dist/esm" / file
+    source = target.read_text()
+    assert old in source, f"{file} does not contain `{old}`: update planted.toml"
+    target.write_text(source.replace(old, new))
+
+    return Path(shutil.copy(driver, folder))
+
+
+def finds(driver: Path, name: str) -> bool:
+    fault = FAULTS[name]
+    selection = [f"-k{text}" for text in fault["scenarios"]]
+
+    with tempfile.TemporaryDirectory(prefix="redislock-") as folder:
+        if "edit" in fault:
+            words = ["node", str(edited_copy(driver, Path(folder), **fault["edit"]))]
+        else:
+            words = ["env", f"PLANTED={name}", "node", "--import", str(HERE / "planted.mjs"), str(driver)]
+
+        command = shlex.join([*words, "ioredis"])
+        run = subprocess.run([HERE / "run.sh", "--driver", command, *selection], stdout=subprocess.PIPE, text=True)
+
+    none_passes = run.returncode == 1 and ": 0 of " in run.stdout
+    is_found = none_passes and fault["report"] in run.stdout
+    print(f"the fault {name} is " + ("found" if is_found else f"NOT FOUND:\n{run.stdout}"), flush=True)
+    return is_found
 
 
 def stops_when_its_server_dies() -> bool:
@@ -59,17 +76,12 @@ def stops_when_its_server_dies() -> bool:
 
 def main() -> bool:
     os.environ["REDISLOCK_SERVERS"] = os.environ.get("REDISLOCK_SERVERS", "default").split(",")[0]
-    driver = build("node")["node-ioredis"].replace(" ", f" --import {shlex.quote(str(HERE / 'planted.mjs'))} ", 1)
-    runs = {fault: play(driver, fault) for fault in CAUGHT_BY}
+    _node, driver, _library = shlex.split(build("node")["node-ioredis"])
 
-    finds_all = stops_when_its_server_dies()
-    for fault, run in runs.items():
-        report, _ = run.communicate()
-        found = run.returncode == 1 and CAUGHT_BY[fault].report in report
-        print(f"the fault {fault} is", "found" if found else f"NOT FOUND:\n{report}")
-        finds_all &= found
+    with ThreadPoolExecutor(CONCURRENT_RUNS) as pool:
+        results = list(pool.map(partial(finds, Path(driver)), sys.argv[1:] or FAULTS))
 
-    return finds_all
+    return stops_when_its_server_dies() and all(results)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ import asyncio
 from asyncio import sleep
 
 from registry import rule
-from stage import BOUND, Stage
+from stage import BOUND, LONG, MayBeLate, Stage
 
 
 def begin_quarantine(s: Stage) -> None:
@@ -100,4 +100,66 @@ async def a_reclaim_that_is_answered_after_the_deadline_does_not_count(s: Stage)
     await deadline
     link.resume()
     await renewal.answers("lost", "error")
+    await s.order("check", lock).answers("lost")
+
+
+@rule(8)
+async def a_lease_that_was_taken_over_is_not_reclaimed(s: Stage) -> None:
+    lock = await s.taking_over()
+    await lock.answers("granted")
+    s.network.errors["RENEW"] = ["QUARANTINE"]
+
+    await s.order("renew", lock).answers("ok", "error")
+    assert not s.network.errors["RENEW"], "the client has sent no renewal"
+    assert "RECLAIM" not in s.network.seen, "the client reclaims a lease that another process may have released"
+
+    await s.order("renew", lock).answers("ok")
+    await s.order("release", lock).answers("ok")
+    await s.is_free()
+
+
+@rule(8)
+async def nothing_is_reclaimed_after_the_deadline(s: Stage) -> None:
+    """The renewal is sent before the deadline, and its QUARANTINE arrives afterwards."""
+    s.network.errors["RENEW"] = ["QUARANTINE"] + ["NOREPLICAS"] * 10_000
+    caught = s.network.hold("replies", "RENEW")
+
+    # Some clients wait for a reply for only two seconds. On a slow machine, so late a renewal can miss the lease.
+    for seconds_left in (1.5, 6):
+        lock = await s.holding(ttl=12_000)
+        await sleep(12 - seconds_left)
+        renewal = s.order("renew", lock)
+        await sleep(seconds_left)
+
+        if caught.done():
+            break
+    else:
+        raise MayBeLate("the client has sent no renewal")
+
+    caught.result().resume()
+    await renewal.answers("lost", "error")
+    await sleep(1)
+    assert "RECLAIM" not in s.network.seen, "the client reclaims a lease that has expired"
+
+
+@rule(8)
+async def nothing_is_reclaimed_once_an_unanswered_renewal_may_have_ended_the_lease(s: Stage) -> None:
+    # With this, the client may still be repeating its renewal when the quarantine begins.
+    if s.supported("retry_for"):
+        await s.connect("retry_for=20000")
+
+    lock = await s.holding("resizable")
+    caught = s.network.hold("requests", "RENEW")
+    renewal = s.order("renew", lock, 10_000)
+
+    # The server never gets this renewal, so it would accept a reclaim. The client can't know that.
+    link = await renewal.reaches(caught)
+    s.network.errors["RENEW"] = ["NOREPLICAS"] * 10_000
+    link.cut()
+    await sleep(10)
+
+    begin_quarantine(s)
+    await renewal.answers("ok", "lost", "error")
+    await s.order("renew", lock, LONG).answers("ok", "lost", "error")
+    assert "RECLAIM" not in s.network.seen, "the client reclaims a lease that may have expired"
     await s.order("check", lock).answers("lost")

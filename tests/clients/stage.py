@@ -21,8 +21,9 @@ BOUND = 40
 # A ttl or a wait that no scenario sees the end of, in milliseconds.
 LONG = 600_000
 UNLIMITED_WAITS = ["forever", "python", "symfony"]
-# A driver has these features only if it says so.
-EXTRAS = {"url", "few-retries", "no-queue", "timeout", "retry_for", "owned", "log", *UNLIMITED_WAITS}
+OUTAGE_FEATURES = ["url", "few-retries", "no-queue", "timeout", "retry_for", "owned", "log", *UNLIMITED_WAITS]
+# A driver has these features only if it says so. Add each new order or option here, so that existing drivers pass.
+EXTRAS = {"db", "prefix", "owner", "resizable", "takeover", *OUTAGE_FEATURES}
 _numbers = itertools.count(1)
 
 
@@ -183,6 +184,8 @@ class Stage:
         self.driver, self.server_name = driver, server_name
         self.key = self.new_key()
         self.second_key = f"{self.key}:second"
+        self.database = 0
+        """Where the rival locks, and where the stage looks for holders and waiters."""
         self.log: list[str] = []
         self.network = Network(server, self._note)
         self.began = time.monotonic()
@@ -249,6 +252,11 @@ class Stage:
         further = [f"also={self.second_key}"] if keys == "two-keys" else []
         return await self.holding(*options, *further)
 
+    async def taking_over(self, *options: str, ttl: int = LONG) -> Order:
+        """Lets the client take over a lease of another process."""
+        assert await self.ask("LOCK.ACQUIRE", "predecessor", LONG)
+        return self.order("takeover", self.port, self.key, "predecessor", ttl, *options)
+
     async def waiting(self, *options: str, wait: int | str = LONG) -> Order:
         """Lets the client wait behind the rival."""
         await self.rival_takes()
@@ -278,7 +286,7 @@ class Stage:
 
     async def ask(self, command: str, *words: object) -> Any:
         """Sends a command about the key."""
-        return await ask(self.network.server, command, self.key, *words)
+        return await ask(self.network.server, command, self.key, *words, database=self.database)
 
     async def rival_takes(self) -> None:
         assert await self.ask("LOCK.ACQUIRE", "rival", LONG, "WAIT", 2000 * BOUND), "the lock stays held"
@@ -287,14 +295,17 @@ class Stage:
         await self.ask("LOCK.RELEASE", "rival")
 
     async def holders(self, key: str | None = None) -> list[dict[str, Any]]:
-        info = await ask(self.network.server, "LOCK.INFO", key or self.key)
+        info = await self._lock_info(key)
         return [fields(holder) for holder in fields(info or []).get("holders", [])]
 
     async def waiters(self) -> list[dict[str, Any]]:
         return [fields(waiter) for waiter in await self.ask("LOCK.WAITERS")]
 
-    async def is_free(self) -> None:
-        await until(lambda: self.ask("LOCK.INFO"), lambda info: info is None)
+    async def is_free(self, key: str | None = None) -> None:
+        await until(lambda: self._lock_info(key), lambda info: info is None)
+
+    async def _lock_info(self, key: str | None) -> Any:
+        return await ask(self.network.server, "LOCK.INFO", key or self.key, database=self.database)
 
 
 async def each(stages: list[Stage], step: Callable[[Stage], Awaitable[None]]) -> None:

@@ -15,10 +15,17 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import bursts
+import databases
 import deployments
+import late_commands
+import lease_times
 import outages
+import outcomes
 import reclaims
+import resharding
 import scenarios
+import sessions
+import several_keys
 import silence
 import versions
 from registry import SCENARIOS
@@ -29,7 +36,23 @@ from kit.server import Server
 
 HERE = Path(__file__).resolve().parent
 # Importing these files adds their scenarios.
-SCENARIO_FILES = [it.__file__ for it in (bursts, deployments, outages, reclaims, scenarios, silence, versions)]
+TOPICS = [
+    bursts,
+    databases,
+    deployments,
+    late_commands,
+    lease_times,
+    outages,
+    outcomes,
+    reclaims,
+    resharding,
+    scenarios,
+    sessions,
+    several_keys,
+    silence,
+    versions,
+]
+SCENARIO_FILES = [topic.__file__ for topic in TOPICS]
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)

@@ -27,10 +27,14 @@ async def read(reader: asyncio.StreamReader) -> Any:
             return int(text) if kind == ":" else text
 
 
-async def ask(port: int, *command: object) -> Any:
+async def ask(port: int, *command: object, database: int = 0) -> Any:
     """Sends one command on a connection of its own."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with closing(writer):
+        if database:
+            writer.write(encode("SELECT", database))
+            await read(reader)
+
         writer.write(encode(*command))
         return await read(reader)
 

@@ -62,6 +62,8 @@ class Network:
         """For how many seconds each reply waits."""
         self.seen: list[str] = []
         """The words of all LOCK requests so far."""
+        self.latest: dict[str, list[str]] = {}
+        """For each word, the latest request with it, as the client sent it."""
         self._note = note
         self._silent = False
         self._is_away = False
@@ -180,6 +182,7 @@ class Network:
         elif words[0] == "LOCK.NEXT":
             words = ["LOCK.NEXT", "READ"] if "WAIT" in words and "NEW" not in words else ["LOCK.NEXT"]
         self.seen += words
+        self.latest |= dict.fromkeys(words, request)
         for word in words:
             if word in self.traps:
                 direction, caught = self.traps.pop(word)

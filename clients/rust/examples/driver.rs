@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redislock_client::{Error, Guard, LockRequest, Locker};
+use redislock_client::{Error, Guard, LockRequest, Locker, Owner};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -54,6 +54,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     request = match option.split_once('=').unwrap_or((option, "")) {
                         ("session", _) => request.session(),
                         ("label", text) => request.label(text),
+                        ("owner", name) => request.owner(&Owner::new(name)?),
                         ("shared", _) => request.shared(),
                         ("limit", places) => request.limit(places.parse()?),
                         ("permits", permits) => request.permits(permits.parse()?),
@@ -64,6 +65,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 let (sender, orders) = unbounded_channel();
                 locks.insert(id.to_owned(), sender);
                 tokio::spawn(acquire(id.to_owned(), request, wait, orders));
+            }
+            [id, "takeover", port, key, owner, ttl, ..] => {
+                let ttl = Duration::from_millis(ttl.parse()?);
+                let request = lockers[port].lock(key).owner(&Owner::new(owner)?).ttl(ttl).without_watchdog();
+
+                let (sender, orders) = unbounded_channel();
+                locks.insert(id.to_owned(), sender);
+                tokio::spawn(take_over(id.to_owned(), request, orders));
             }
             [id, verb, lock, ..] => {
                 let _ = locks[lock].send(line.split(' ').map(String::from).collect());
@@ -88,14 +97,14 @@ fn url(port: &str, options: &[&str]) -> String {
     match option("sentinel=") {
         Some(service) => format!("redis-sentinel://{hosts}/{service}"),
         None if options.contains(&"cluster") => format!("redis-cluster://{hosts}"),
-        None => format!("redis://{hosts}"),
+        None => format!("redis://{hosts}/{}", option("db=").unwrap_or("0")),
     }
 }
 
 /// A locker connects at its first request.
 async fn connect(id: String, request: LockRequest) {
     match async { request.acquire().await?.release().await }.await {
-        Ok(()) => println!("{id} ok with=retry_for,forever"),
+        Ok(()) => println!("{id} ok with=retry_for,forever,db,owner,resizable,takeover"),
         failure => answer(&id, failure),
     }
 }
@@ -135,12 +144,20 @@ async fn acquire(id: String, request: LockRequest, wait: Option<Duration>, mut o
         outcome = acquisition => outcome,
         _ = orders.recv() => return println!("{id} cancelled"),
     };
+    answer_and_hold(&id, outcome, orders).await;
+}
+
+async fn take_over(id: String, request: LockRequest, orders: Orders) {
+    answer_and_hold(&id, request.take_over().await, orders).await;
+}
+
+async fn answer_and_hold(id: &str, outcome: Result<Guard, Error>, orders: Orders) {
     match outcome {
         Ok(guard) => {
             println!("{id} granted {}", guard.fence());
             hold(guard, orders).await;
         }
-        Err(error) => answer(&id, Err(error)),
+        Err(error) => answer(id, Err(error)),
     }
 }
 
@@ -150,7 +167,7 @@ async fn hold(guard: Guard, mut orders: Orders) {
         tokio::select! {
             _ = guard.lost(), if !watchers.is_empty() => watchers.drain(..).for_each(|id| println!("{id} lost")),
             Some(order) = orders.recv() => match (&order[0], order[1].as_str()) {
-                (id, "renew") => answer(id, guard.renew().await.map(drop)),
+                (id, "renew") => answer(id, renew(&guard, order.get(3)).await),
                 (id, "release") => return answer(id, guard.release().await),
                 (id, "check") => answer(id, guard.loss().map(Error::Lost).map_or(Ok(()), Err)),
                 (id, "watch") => watchers.push(id.clone()),
@@ -160,6 +177,14 @@ async fn hold(guard: Guard, mut orders: Orders) {
             else => return,
         }
     }
+}
+
+async fn renew(guard: &Guard, ttl: Option<&String>) -> Result<(), Error> {
+    let renewal = match ttl.and_then(|millis| millis.parse().ok()) {
+        Some(millis) => guard.renew_for(Duration::from_millis(millis)).await,
+        None => guard.renew().await,
+    };
+    renewal.map(drop)
 }
 
 fn answer(id: &str, outcome: Result<(), Error>) {

@@ -1,18 +1,21 @@
 /** The driver of the Node.js package. Its argument is the library, such as `ioredis` or `redis`. */
 import { createInterface } from "node:readline";
 import { LockLostError, LockNotGrantedError, Locks } from "redislock-client";
+import Redlock, { Lock as RedlockLock } from "redislock-client/redlock";
 
 const library = await import(process.argv[2]);
 const host = "127.0.0.1";
 const isIoredis = process.argv[2].startsWith("ioredis");
 // The timeout of node-redis does not end a command that it has sent.
-const features = `url,no-queue,retry_for,log,forever${isIoredis ? ",few-retries,timeout" : ""}`;
+const features = `url,no-queue,retry_for,log,forever,db,resizable,takeover${isIoredis ? ",few-retries,timeout" : ""}`;
+// node-redis 5 has no key prefix.
+const prefixFeature = process.argv[2] === "redis-5" ? "" : ",prefix";
 // node-redis 5.0.0 reloads its slots only after a redirection, as the README says, and sends nothing when it connects.
 const lacks = process.argv[2] === "redis-5" ? " without=slot-reloads,handshake" : "";
 
 /** By port: the program's client, and its Locks. */
 const programs = {};
-/** By the ID of their `acquire`. */
+/** By the ID of their `acquire` or `takeover`. */
 const locks = {};
 const cancellers = {};
 const notices = {};
@@ -21,11 +24,14 @@ const notices = {};
 const named = (name, options) => options.find((option) => option.startsWith(`${name}=`))?.slice(name.length + 1);
 const numberNamed = (name, options) => named(name, options) && Number(named(name, options));
 const urlOf = ({ port }) => `redis://${host}:${port}`;
+const redlockOf = ({ client, retryFor }) => new Redlock([client], { retryFor });
 
 async function openIoredis(addresses, options) {
   const name = named("sentinel", options);
   const failoverDetector = !options.includes("defaults");
   const settings = {
+    db: numberNamed("db", options),
+    keyPrefix: named("prefix", options),
     commandTimeout: numberNamed("timeout", options),
     enableOfflineQueue: !options.includes("no-queue"),
     maxRetriesPerRequest: options.includes("few-retries") ? 3 : undefined,
@@ -44,13 +50,18 @@ async function openIoredis(addresses, options) {
 async function openNodeRedis(addresses, options) {
   const name = named("sentinel", options);
   const sentinel = name && { name, sentinelRootNodes: addresses };
+  const settings = {
+    database: numberNamed("db", options),
+    keyPrefix: named("prefix", options),
+    disableOfflineQueue: options.includes("no-queue"),
+  };
 
   let client;
   if (options.includes("cluster"))
     client = library.createCluster({ rootNodes: addresses.map((socket) => ({ socket })) });
   else if (sentinel) client = library.createSentinel(sentinel);
   else if (options.includes("url")) client = library.createClient({ url: urlOf(addresses[0]) });
-  else client = library.createClient({ socket: addresses[0], disableOfflineQueue: options.includes("no-queue") });
+  else client = library.createClient({ socket: addresses[0], ...settings });
 
   await client.on("error", () => {}).connect();
   return { client, sentinel, close: () => client.destroy() };
@@ -60,6 +71,33 @@ function onEvent({ type, keys }) {
   if (type === "released") console.error(`released ${keys}`);
 }
 
+/** Keeps a lock for later orders, and returns the answer to its request. */
+function keep(id, lock) {
+  locks[id] = {
+    renew: () => lock.renew(),
+    release: () => lock.release(),
+    check: () => lock.signal.throwIfAborted(),
+    guard: async (key) => void (await lock.guarded("INCR", key)),
+  };
+  notices[id] = new Promise((resolve) => lock.signal.addEventListener("abort", () => resolve("lost")));
+  return `granted ${lock.fence}`;
+}
+
+/** The same for a lock of the node-redlock API. Only that API can change a ttl, and it shows no fencing token. */
+async function keepResizable(id, port, granted) {
+  let lock = granted;
+  locks[id] = {
+    async renew(ttl) {
+      lock = await lock.extend(Number(ttl));
+    },
+    release: async () => void (await lock.release()),
+    check: () => (Date.now() < lock.expiration ? "ok" : "lost"),
+  };
+
+  const [holder] = await programs[port].locker.holders(lock.resources[0]);
+  return `granted ${holder.fence}`;
+}
+
 const verbs = {
   async connect(_, port, ...options) {
     const open = isIoredis ? openIoredis : openNodeRedis;
@@ -67,9 +105,10 @@ const verbs = {
     const addresses = ports.map((each) => ({ host, port: Number(each) }));
 
     const { client, sentinel, close } = await open(addresses, options);
-    const locker = new Locks(client, { sentinel, onEvent, retryFor: numberNamed("retry_for", options) });
-    programs[port] = { client, locker, closeClient: close };
-    return `ok with=${features}${lacks}`;
+    const retryFor = numberNamed("retry_for", options);
+    const locker = new Locks(client, { sentinel, onEvent, retryFor });
+    programs[port] = { client, locker, retryFor, closeClient: close };
+    return `ok with=${features}${prefixFeature}${lacks}`;
   },
 
   async close(_, port) {
@@ -79,6 +118,11 @@ const verbs = {
   },
 
   async acquire(id, port, key, ttl, wait, ...options) {
+    if (options.includes("resizable")) {
+      const settings = { retryCount: 1, retryDelay: Number(wait) };
+      return keepResizable(id, port, await redlockOf(programs[port]).acquire([key], Number(ttl), settings));
+    }
+
     cancellers[id] = new AbortController();
     const terms = {
       ttl: Number(ttl),
@@ -95,10 +139,16 @@ const verbs = {
     const { locker } = programs[port];
     const also = named("also", options);
     const lock = await (also ? locker.acquireAll([key, also], terms) : locker.acquire(key, terms));
+    return keep(id, lock);
+  },
 
-    locks[id] = lock;
-    notices[id] = new Promise((resolve) => lock.signal.addEventListener("abort", () => resolve("lost")));
-    return `granted ${lock.fence}`;
+  async takeover(id, port, key, owner, ttl, ...options) {
+    if (options.includes("resizable")) {
+      const rebuilt = new RedlockLock(redlockOf(programs[port]), [key], owner, [], Infinity);
+      return keepResizable(id, port, await rebuilt.extend(Number(ttl)));
+    }
+
+    return keep(id, await programs[port].locker.takeOver(key, owner, { ttl: Number(ttl), renew: false }));
   },
 
   async holders(_, port, key) {
@@ -112,11 +162,11 @@ const verbs = {
 
   get: async (_, port, key) => void (await programs[port].client.get(key)),
   cancel: async (_, lock) => cancellers[lock].abort("cancelled"),
-  renew: (_, lock) => locks[lock].renew(),
+  renew: (_, lock, ttl) => locks[lock].renew(ttl),
   release: (_, lock) => locks[lock].release(),
-  check: async (_, lock) => locks[lock].signal.throwIfAborted(),
+  check: async (_, lock) => locks[lock].check(),
   watch: (_, lock) => notices[lock],
-  guard: async (_, lock, key) => void (await locks[lock].guarded("INCR", key)),
+  guard: (_, lock, key) => locks[lock].guard(key),
 };
 
 function failure(error) {

@@ -37,6 +37,20 @@ function clientWithTimeout(string $library, int $port, float $timeout): object
     return $redis;
 }
 
+function clientWithKeyspace(string $library, int $port, int $database, string $prefix): object
+{
+    if ($library === 'predis') {
+        return new Predis\Client("tcp://127.0.0.1:$port?database=$database", ['prefix' => $prefix]);
+    }
+
+    $redis = new Redis();
+    $redis->connect('127.0.0.1', $port);
+    $redis->select($database);
+    $redis->setOption(Redis::OPT_PREFIX, $prefix);
+
+    return $redis;
+}
+
 function logRelease(Outcome $outcome, string $key): void
 {
     if ($outcome === Outcome::Released) {
@@ -50,10 +64,14 @@ function connect(string $library, string $port, string ...$words): Locks
     $ports = array_filter([$port, ...explode(',', $options['others'] ?? '')]);
     $sentinel = $options['sentinel'] ?? null;
     $retryFor = isset($options['retry_for']) ? (int) $options['retry_for'] / 1000 : null;
+    $database = (int) ($options['db'] ?? 0);
+    $prefix = $options['prefix'] ?? '';
 
-    $connect = fn (): object => isset($options['timeout'])
-        ? clientWithTimeout($library, (int) $port, (int) $options['timeout'] / 1000)
-        : Clients::connect($library, $ports, $sentinel, isset($options['cluster']));
+    $connect = fn (): object => match (true) {
+        isset($options['timeout']) => clientWithTimeout($library, (int) $port, (int) $options['timeout'] / 1000),
+        $database !== 0 || $prefix !== '' => clientWithKeyspace($library, (int) $port, $database, $prefix),
+        default => Clients::connect($library, $ports, $sentinel, isset($options['cluster'])),
+    };
 
     $locks = new Locks($connect, $retryFor, logRelease(...));
 
@@ -137,11 +155,17 @@ function acquireWithSymfony(Locks $locks, Key $key): string
 }
 
 /** @param resource $orders */
-function serveLock(mixed $orders, string $id, Locks $locks, string ...$words): void
+function serveLock(mixed $orders, string $id, string $verb, Locks $locks, string ...$words): void
 {
-    [$key, $ttl, $wait] = array_splice($words, 0, 3);
+    answer($id, function () use (&$lock, $verb, $locks, $words): string {
+        if ($verb === 'takeover') {
+            [$key, $owner, $ttl] = $words;
+            $lock = $locks->lock($key, $ttl / 1000);
 
-    answer($id, function () use (&$lock, $locks, $key, $ttl, $wait, $words): string {
+            return $lock->takeOver($owner) ? "granted {$lock->fence()}" : 'lost';
+        }
+
+        [$key, $ttl, $wait] = array_splice($words, 0, 3);
         if ($wait === 'symfony') {
             return acquireWithSymfony($locks, new Key($key));
         }
@@ -159,7 +183,7 @@ function serveLock(mixed $orders, string $id, Locks $locks, string ...$words): v
         $answer = answer($id, fn (): string => match ($verb) {
             'check' => $lock->isHeld(),
             'owned' => $lock->isHeld(askServer: true),
-            'renew' => $lock->renew(),
+            'renew' => $lock->renew(isset($words[3]) ? $words[3] / 1000 : null),
             'release' => $lock->release(),
             'guard' => $lock->guarded('INCR', end($words)),
         } ? 'ok' : 'lost');
@@ -192,19 +216,20 @@ while ($line = fgets(STDIN)) {
 
             $clients[$subject] = connect($argv[1], $subject, ...$arguments);
 
-            return 'ok with=timeout,retry_for,owned,log,forever,symfony without=background,also,close,get';
+            return 'ok with=timeout,retry_for,owned,log,forever,symfony,db,prefix,resizable,takeover'
+                . ' without=background,also,close,get';
         });
     } elseif ($verb === 'cancel') {
         posix_kill($workers[$subject]['process'], SIGUSR1);
         echo "$id ok\n";
-    } elseif ($verb === 'acquire' || $verb === 'holders') {
+    } elseif (in_array($verb, ['acquire', 'takeover', 'holders'], true)) {
         [$sender, $receiver] = stream_socket_pair(STREAM_PF_UNIX, STREAM_SOCK_STREAM, 0);
         $workers[$id] = ['process' => pcntl_fork(), 'orders' => $sender];
 
         if ($workers[$id]['process'] === 0) {
             unset($workers, $sender);
-            $verb === 'acquire'
-                ? serveLock($receiver, $id, $clients[$subject], ...$arguments)
+            $verb !== 'holders'
+                ? serveLock($receiver, $id, $verb, $clients[$subject], ...$arguments)
                 : answer($id, fn (): string => firstHolder($clients[$subject], ...$arguments));
             exit;
         }

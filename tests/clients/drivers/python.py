@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -68,7 +69,7 @@ def new_client(port: int, options: tuple[str, ...]) -> Any:
 
     if "url" in options:
         return single.from_url(f"redis://127.0.0.1:{port}")
-    return single(host="127.0.0.1", port=port, **settings)
+    return single(host="127.0.0.1", port=port, db=int(option("db", options) or 0), **settings)
 
 
 async def connect(port: str, *options: str) -> str:
@@ -78,7 +79,8 @@ async def connect(port: str, *options: str) -> str:
     clients[port] = await asyncio.to_thread(new_client, int(port), options)
     await call(clients[port].ping)
 
-    greeting = "ok with=url,few-retries,timeout,retry_for,owned,log,python"
+    greeting = "ok with=url,few-retries,timeout,retry_for,owned,log,python,db,owner,resizable,takeover"
+    greeting += " without=takeover-deadline"
     has_no_retries = "url" in options or ("defaults" in options and PACKAGE.__name__ == "valkey")
     return f"{greeting} fails-fast" if has_no_retries else greeting
 
@@ -134,8 +136,18 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
         for_main_thread.put((lock, outcome))
         granted = await asyncio.wrap_future(outcome)
     else:
-        granted = await call(lock.acquire)
+        granted = await call(partial(lock.acquire, token=option("owner", options)))
     return f"granted {lock.fence}" if granted else "refused"
+
+
+async def take_over(number: str, port: str, key: str, owner: str, ttl: str) -> str:
+    lock = locks[number] = redislock.Lock(clients[port], key, timeout=int(ttl) / 1000, thread_local=False)
+    lock.local.token = owner
+    await call(lock.reacquire)
+
+    # Such a lock does not know its fencing token.
+    [holder] = await call(lock.holders)
+    return f"granted {holder.fence}"
 
 
 async def obey(number: str, verb: str, subject: str, *words: str) -> str:
@@ -150,10 +162,14 @@ async def obey(number: str, verb: str, subject: str, *words: str) -> str:
             return await first_holder(subject, *words)
         case "acquire":
             return await acquire(number, subject, *words)
+        case "takeover":
+            return await take_over(number, subject, *words)
         case "cancel" if not BLOCKING:
             orders[subject].cancel()
         case "cancel" if "cancellable" in orders[subject].get_name() and not orders[subject].done():
             signal.pthread_kill(MAIN, signal.SIGINT)
+        case "renew" if words:
+            await call(partial(locks[subject].extend, int(words[0]) / 1000, replace_ttl=True))
         case "renew" if locks[subject].timeout is None:
             # As in redis-py, `reacquire` refuses a lock without a timeout.
             await call(locks[subject].do_extend, locks[subject].ttl, True)

@@ -24,7 +24,7 @@ type program struct {
 	locker *redislock.Client
 }
 
-// request is what an acquire order makes.
+// request is what an acquire or takeover order makes.
 type request struct {
 	keys    []string
 	ttl     time.Duration
@@ -78,6 +78,14 @@ func prepare(id, verb string, words []string) func() string {
 		requests[id] = r
 
 		return func() string { return r.acquire(ctx, locker) }
+	case "takeover":
+		locker := programs[words[0]].locker
+		key, owner, ttl := words[1], words[2], millis(words[3])
+
+		r := &request{keys: []string{key}, ttl: ttl}
+		requests[id] = r
+
+		return func() string { return r.takeOver(locker, owner) }
 	}
 
 	r := requests[words[0]]
@@ -121,6 +129,9 @@ func newClient(port string, words []string) (redis.UniversalClient, redislock.Co
 	if _, found := options["url"]; found {
 		single, _ = redis.ParseURL("redis://" + addresses[0])
 	}
+	if database, found := options["db"]; found {
+		single.DB, _ = strconv.Atoi(database)
+	}
 	if _, found := options["few-retries"]; found {
 		single.MaxRetries = -1
 	}
@@ -139,7 +150,7 @@ func greet(client redis.UniversalClient) string {
 		return answer(err)
 	}
 
-	return "ok with=url,few-retries,timeout,retry_for,owned,log,forever"
+	return "ok with=url,few-retries,timeout,retry_for,owned,log,forever,db,resizable,takeover"
 }
 
 func get(client redis.UniversalClient, key string) string {
@@ -225,6 +236,17 @@ func (r *request) acquire(ctx context.Context, locker *redislock.Client) string 
 	return answer(err)
 }
 
+func (r *request) takeOver(locker *redislock.Client, owner string) string {
+	lock, err := locker.TakeOver(context.Background(), r.keys[0], owner, r.ttl, nil)
+	if err != nil {
+		return answer(err)
+	}
+
+	r.lock.Store(lock)
+
+	return fmt.Sprint("granted ", lock.Fence())
+}
+
 func (r *request) obey(verb string, words []string) error {
 	ctx := context.Background()
 	lock := r.lock.Load()
@@ -234,6 +256,9 @@ func (r *request) obey(verb string, words []string) error {
 		r.cancel()
 		return nil
 	case "renew":
+		if len(words) > 0 {
+			return lock.Refresh(ctx, millis(words[0]), nil)
+		}
 		return lock.Refresh(ctx, r.ttl, nil)
 	case "release":
 		return lock.Release(ctx)

@@ -80,6 +80,7 @@ final class SuiteDriver {
         return switch (order.verb()) {
             case "connect" -> CompletableFuture.supplyAsync(() -> connect(order), threads);
             case "acquire" -> acquire(order);
+            case "takeover" -> takeOver(order);
             case "watch" -> watch(order);
             case "holders" -> CompletableFuture.supplyAsync(() -> holders(order), threads);
             default -> CompletableFuture.runAsync(() -> run(order), threads).thenApply(done -> "ok");
@@ -108,6 +109,17 @@ final class SuiteDriver {
         CompletableFuture<Lease> lease = order.option("also")
                 .map(other -> locks.acquireAllAsync(List.of(key, other), options))
                 .orElseGet(() -> locks.acquireAsync(key, options));
+        leases.put(order.id(), lease);
+        return lease.thenApply(granted -> "granted " + granted.fence());
+    }
+
+    private CompletableFuture<String> takeOver(Order order) {
+        String key = order.arguments().get(0);
+        String owner = order.arguments().get(1);
+        Locks locks = connections.get(order.target()).locks();
+        var options = locks.options().ttl(millis(order.arguments().get(2))).renew(false);
+
+        var lease = CompletableFuture.supplyAsync(() -> locks.takeOver(key, owner, options), threads);
         leases.put(order.id(), lease);
         return lease.thenApply(granted -> "granted " + granted.fence());
     }
@@ -146,11 +158,19 @@ final class SuiteDriver {
             case "get" ->
                 get(connections.get(order.target()).client(), order.arguments().get(0));
             case "cancel" -> lease.cancel(false);
-            case "renew" -> lease.join().renew();
+            case "renew" -> renew(lease.join(), order.arguments());
             case "release" -> lease.join().close();
             case "check" -> lease.join().check();
             case "guard" -> lease.join().guarded("INCR", order.arguments().get(0));
             default -> throw new IllegalArgumentException("unknown order " + order.verb());
+        }
+    }
+
+    private static void renew(Lease lease, List<String> arguments) {
+        if (arguments.isEmpty()) {
+            lease.renew();
+        } else {
+            lease.renew(millis(arguments.get(0)));
         }
     }
 
@@ -174,12 +194,14 @@ final class SuiteDriver {
 
         // The first command loads the library, which must not count against the times of a scenario.
         locks.getLock("connect", plain.retryFor(Duration.ofSeconds(30))).remainTimeToLive();
-        return "ok with=timeout,retry_for,log,forever" + (library == Library.LETTUCE ? ",no-queue" : "");
+        return "ok with=timeout,retry_for,log,forever,db,resizable,takeover"
+                + (library == Library.LETTUCE ? ",no-queue" : "");
     }
 
     @SuppressWarnings("deprecation") // all versions have JedisPool
     private AutoCloseable singleClient(Order order) {
-        String url = "redis://127.0.0.1:" + order.target();
+        String database = order.option("db").orElse("0");
+        String url = "redis://127.0.0.1:" + order.target() + "/" + database;
         Optional<Integer> timeout = order.option("timeout").map(Integer::valueOf);
         if (timeout.isPresent()) {
             return library == Library.LETTUCE
