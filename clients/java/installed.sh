@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 server=$1
 classpath=$2
+newer_jdk=$(./newer-jdk.sh)
 outside=$(mktemp -d)
 trap 'rm -rf "$outside"' EXIT
 
@@ -47,8 +48,9 @@ test_shop() { # AGE
         read -ra versions <<<"${LATEST_VERSIONS:-}"
     fi
     maven --file "$shop" --activate-profiles "$age" "${versions[@]}" test-compile dependency:build-classpath \
-        -Dmdep.outputFile=classpath
-    ./junit.sh "$server" "$shop/target/classes:$shop/target/test-classes:$(cat "$shop/classpath")" '.*Test.*'
+        jar:jar spring-boot:repackage -Dmdep.outputFile=classpath
+    PACKED_JAR=$shop/target/shop-1.jar NEWER_JDK=$newer_jdk \
+        ./junit.sh "$server" "$shop/target/classes:$shop/target/test-classes:$(cat "$shop/classpath")" '.*Test.*'
 }
 
 test_shop newest

@@ -24,5 +24,5 @@ if command -v micromamba >/dev/null; then
     exit
 fi
 
-echo "Left out: the tests of thread pools on JDK $VERSION. Install that JDK, or micromamba." >&2
+echo "Left out: the tests of threads and class loaders on JDK $VERSION. Install that JDK, or micromamba." >&2
 [[ ${CI:-} != true ]]
