@@ -222,6 +222,9 @@ class Lock
     /**
      * Continues the lease of another process.
      *
+     * A renewal of that process that got no reply may still arrive and shorten the lease, and this object can't know of
+     * it. So rely on no more than the shortest ttl with which that process has renewed.
+     *
      * @param bool $renew With false, the lease keeps the end that the server shows, which replicas may not have yet.
      * @return bool False if that lease is over.
      */
