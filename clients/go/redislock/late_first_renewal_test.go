@@ -25,6 +25,8 @@ type lateNetwork struct {
 	// keepsRenewal puts the next renewal into kept, and not on the wire.
 	keepsRenewal atomic.Bool
 	kept         chan []byte
+	// staysSilent leaves the connection of that renewal open, so that the client times out.
+	staysSilent atomic.Bool
 	// losesGrant sends the next request for several keys, but loses its reply.
 	losesGrant atomic.Bool
 }
@@ -66,6 +68,9 @@ func (s lateSocket) Write(request []byte) (int, error) {
 	switch {
 	case bytes.Contains(request, []byte("RENEW\r\n")) && s.network.keepsRenewal.Swap(false):
 		s.network.kept <- bytes.Clone(request)
+		if s.network.staysSilent.Load() {
+			return len(request), nil
+		}
 	case bytes.Contains(request, []byte("LOCK.MACQUIRE")) && s.network.losesGrant.Swap(false):
 		_ = sendAndDropReply(s.Conn, request)
 	default:
@@ -151,6 +156,22 @@ func TestAnUnansweredFirstRenewalLimitsALongerRefresh(t *testing.T) {
 			ok(t, lock.Release(background))
 		})
 	}
+}
+
+func TestAFirstRenewalThatTimesOutLimitsALongerRefresh(t *testing.T) {
+	network := newLateNetwork(t)
+	network.keepsRenewal.Store(true)
+	network.staysSilent.Store(true)
+
+	// go-redis is still waiting for the reply when the second copy succeeds.
+	network.client = network.client.WithTimeout(time.Hour)
+	lock := network.obtainAfterWait(t, "k")
+
+	ok(t, lock.Refresh(background, time.Hour, nil))
+	network.deliver(t)
+
+	reliesOnlyOnTheShortRenewal(t, lock)
+	ok(t, lock.Release(background))
 }
 
 func TestAnAnsweredFirstRenewalDoesNotLimitARefresh(t *testing.T) {

@@ -33,6 +33,17 @@ describe("a loss", () => {
     await assert.rejects(lock.release(), LockLostError);
   });
 
+  test("of a grant that expired while the event loop was blocked makes the call ask again", async ({ name: k }) => {
+    // A client that is connected sends the request at once, so the server grants it while this thread sleeps.
+    await locks.holders(k);
+    const request = locks.acquire(k, { ttl: 3000, wait: 60_000 });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3100);
+
+    const lock = await request;
+    assert.equal(lock.signal.aborted, false);
+    await lock.release();
+  });
+
   test("reaches the listeners in a runtime that reads `aborted` while it aborts, as Deno does", async (t) => {
     const { abort } = AbortController.prototype;
     t.mock.method(AbortController.prototype, "abort", function (this: AbortController, reason: unknown) {

@@ -1,5 +1,7 @@
 /** Owners and connections say where they are. */
 import assert from "node:assert/strict";
+import crypto from "node:crypto";
+import { syncBuiltinESMExports } from "node:module";
 import { after, before, describe, test } from "node:test";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
@@ -31,6 +33,22 @@ describe("names", () => {
       opened.close();
     });
   }
+
+  test("an owner's random part comes from the secure source", async (t) => {
+    const randomUUID = t.mock.method(crypto, "randomUUID");
+    syncBuiltinESMExports();
+    t.after(() => {
+      randomUUID.mock.restore();
+      syncBuiltinESMExports();
+    });
+
+    const { client, close } = await all[0]!.open(server.port);
+    t.after(close);
+    const lock = await new Locks(client).acquire(t.name);
+    const owner = await lock.handOver();
+
+    assert.ok(randomUUID.mock.calls.some(({ result }) => owner.endsWith(`/${result}`)));
+  });
 
   test("a name that the program has chosen stays", async ({ name: key }) => {
     const first = new Redis(server.port, "127.0.0.1", { connectionName: "billing" });

@@ -162,6 +162,22 @@ final class LockTest extends ServerTestCase
         $this->assertSame($before + 1, $this->server->info()['total_connections_received']);
     }
 
+    public function testOwnersDifferAlthoughTheProgramSeedsItsRandomNumbers(): void
+    {
+        $owners = [];
+
+        foreach (['first', 'second'] as $key) {
+            mt_srand(42);
+            $lock = $this->locks->lock($key, 600);
+            $this->assertTrue($lock->acquire());
+            $owners[] = $lock->handOver();
+        }
+        mt_srand();
+
+        // Owners from a counter or a clock would differ only in a few characters.
+        $this->assertGreaterThan(12, levenshtein($owners[0], $owners[1]));
+    }
+
     public function testALeaseIsTakenOver(): void
     {
         $first = $this->locks->lock('k');

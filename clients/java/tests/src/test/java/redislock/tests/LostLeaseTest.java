@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -11,6 +12,7 @@ import java.util.ConcurrentModificationException;
 import java.util.concurrent.locks.Lock;
 import org.junit.jupiter.api.Test;
 import redislock.Lease;
+import redislock.LockException;
 import redislock.LockLostException;
 import redislock.ServerLock;
 import redislock.spring.ServerLockRegistry;
@@ -34,6 +36,22 @@ class LostLeaseTest extends Fixture {
 
         proxy.reset();
         renewal.result().get();
+    }
+
+    @Test
+    void aTakeOverDoesNotResendItsBinding() throws Exception {
+        var proxy = keep(new Proxy(server));
+        var worker = connect(proxy.url());
+        var session = locks.options().session(true).retryFor(Duration.ofMinutes(1));
+        String owner = locks.acquire("k").handOver();
+
+        var binding = proxy.keepRequest("SESSION");
+        assertThrows(LockException.class, () -> worker.takeOver("k", owner, session));
+        assertTrue(binding.isDone());
+        assertEquals(0, proxy.countRequests("SESSION"));
+
+        // The proxy lets further bindings through, so a second copy would have succeeded.
+        worker.takeOver("other", locks.acquire("other").handOver(), session).close();
     }
 
     @Test
