@@ -1,5 +1,22 @@
 package redislock
 
+// This file sends one command through the program's go-redis client, once. Whether to try again is decided in
+// retry_budget.go.
+//
+// Calling go-redis directly would not be enough for a lock:
+//
+//   - go-redis goes on reading when the context is cancelled, and the program may have switched its timeouts off. So
+//     the command runs in a goroutine of its own, and its caller can leave early.
+//   - A crowd of requests would fill the program's pool, and delay renewals. So a command first takes a slot of its
+//     server's gate (gate.go), a semaphore with one lane for requests and one for holders.
+//   - An error does not say whether the command was sent, and so whether it may still run. ttlArgument finds that out.
+//
+// Suppose that a renewal gets no reply. After 5 seconds its caller gets errNoAnswer, and its slot is freed. If go-redis
+// was still waiting for a connection, the caller's ttl.abandon makes sure that the renewal is never sent. Otherwise the
+// goroutine reads on, and a reply after 7 seconds still reaches the lease through onReturn.
+//
+// Start at call.start and call.wait. call.run has the steps of a command.
+
 import (
 	"cmp"
 	"context"
@@ -22,17 +39,18 @@ const (
 	mostBlocking = 2
 )
 
-// call is a command on its way through the program's client. It has a goroutine, because go-redis reads on when the
-// context is cancelled.
+// call is a command on its way through the program's client. Its creator sets the first group of fields before start.
 type call struct {
-	cmd *redis.Cmd
 	// key selects the server in a cluster.
-	key         string
+	key string
+	// keyPosition is the index of the first key in the command. go-redis routes the command by it.
 	keyPosition int8
-	lane        lane
+	// lane is the part of the gate in which the call takes a slot.
+	lane lane
 	// timeout replaces answerTime, unless it is 0.
 	timeout time.Duration
-	// The time behind our own commands is not the server's, so answerTime begins after the gate unless this is set.
+	// countsTimeAtGate makes the timeout include the wait for a slot. A release sets it, so that its caller returns in
+	// time. Other calls don't, or the last ones of a burst would time out although the server is healthy.
 	countsTimeAtGate bool
 	// mayShareConfirmation lets a request of a burst end with errWouldBlock, so that it is sent again with a mailbox.
 	mayShareConfirmation bool
@@ -41,13 +59,20 @@ type call struct {
 	// onReturn, if set, gets the reply of go-redis, even if nobody waits for it any more.
 	onReturn func(reply)
 
-	// settled is closed when reply is set: go-redis has returned, or answerTime is over.
+	// cmd is made by start. run may replace it and hooks may change it, so read it only after the server has replied.
+	cmd *redis.Cmd
+
+	// settled is closed when reply is set. The first of three events does that: run returns, the timeout is over, or
+	// another cluster node has taken over the key.
 	settled    chan struct{}
 	settleOnce sync.Once
 	reply      reply
 
-	// While the call has a slot of a gate, this is that gate.
-	gate          atomic.Pointer[gate]
+	// gate is set by run when the call gets a slot, and cleared by leaveGate. Each of the three events leaves the gate
+	// from its own goroutine, so the atomic swap keeps them from freeing the slot twice.
+	gate atomic.Pointer[gate]
+	// answersBefore is the gate's count of replies when run got the slot. If it has not risen when the call fails, the
+	// whole server is silent, and not just one connection.
 	answersBefore uint64
 }
 
@@ -60,6 +85,8 @@ func (c *call) start(ctx context.Context, link *link, args ...any) *call {
 		growStack(0)
 
 		result := c.run(ctx, link)
+
+		// This comes first, so that a caller who gets the server's reply finds the lease up to date.
 		if c.onReturn != nil {
 			c.onReturn(result)
 		}
@@ -79,7 +106,9 @@ func (c *call) wait(ctx context.Context) reply {
 	}
 }
 
+// run finds the server, takes a slot, and sends the command. It blocks for as long as go-redis does.
 func (c *call) run(ctx context.Context, link *link) reply {
+	// The timeout frees the slot, too. Otherwise a few connections that hang would block the lane for all others.
 	timeout := cmp.Or(c.timeout, answerTime)
 	overdue := time.AfterFunc(timeout, func() {
 		c.leaveGate(errNoAnswer)
@@ -92,10 +121,12 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		return reply{err: err}
 	}
 
+	// The timer starts here, and only its Stop is deferred.
 	if link.cluster != nil {
 		defer time.AfterFunc(suspicionTime, func() { c.giveUpIfReplaced(ctx, link, node) }).Stop()
 	}
 
+	// The time behind our own commands is not the server's, so the timeout usually starts anew after the gate.
 	isGateFull := !node.gate.tryEnter(c.lane)
 	if isGateFull {
 		if !c.countsTimeAtGate {
@@ -111,6 +142,9 @@ func (c *call) run(ctx context.Context, link *link) reply {
 	c.answersBefore = node.gate.answers.Load()
 	c.gate.Store(node.gate)
 
+	// With the module's setting replicas, a plain request blocks its connection until the replicas have its grant. A burst
+	// would occupy the pool, so its requests end with errWouldBlock. Their callers send them again with a mailbox, where
+	// they await the replicas together. A lone request may block, and so must all if the server offers no mailbox.
 	isInBurst := isGateFull || node.gate.inFlight(c.lane) > mostBlocking
 	mustNotBlock := c.mayShareConfirmation && isInBurst && node.mayHaveMailbox()
 
@@ -124,6 +158,7 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		c.cmd = c.newCmd(ctx, append(c.cmd.Args(), "VIA", "none", 1))
 	}
 
+	// A lease counts from before its request. Counted from the reply, it would end later here than in the server.
 	sentAt := now()
 	link.process(ctx, c.cmd)
 	value, err := c.cmd.Result()
@@ -133,11 +168,14 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		node.gate.answers.Add(1)
 		c.leaveGate(nil)
 	case (timedOut(err) || dialFailed(err)) && !isOver(ctx):
+		// The server may be down. A caller's own deadline says nothing about that, and must not fail the calls of others.
 		c.leaveGate(err)
 	default:
 		c.leaveGate(nil)
 	}
 
+	// Remember what the reply to VIA has shown: that the server waits for replicas, or that its module is too old for
+	// mailboxes. Nothing was granted in either case, so the caller asks again.
 	switch {
 	case mustNotBlock && codeOf(err) == "NOMAILBOX":
 		node.hasReplicas.Store(true)
@@ -157,7 +195,8 @@ func (c *call) newCmd(ctx context.Context, args []any) *redis.Cmd {
 	return cmd
 }
 
-// giveUpIfReplaced asks the other nodes who has the key, because a node that is dead does not say so itself.
+// giveUpIfReplaced asks the other nodes who has the key, because a node that is dead does not say so itself. If
+// another node has it, the call ends with errMoved, so that its caller can try there without waiting for the timeout.
 func (c *call) giveUpIfReplaced(ctx context.Context, link *link, silent node) {
 	for {
 		link.reloadSlots()
@@ -177,7 +216,8 @@ func (c *call) giveUpIfReplaced(ctx context.Context, link *link, silent node) {
 	}
 }
 
-// leaveGate frees the slot, if the call has one. silence is set if the server may be unreachable.
+// leaveGate frees the slot, if the call has one. silence is set if the server may be unreachable. If it has
+// answered nobody meanwhile, the calls that wait at the gate fail with that error, or each would time out in turn.
 func (c *call) leaveGate(silence error) {
 	gate := c.gate.Swap(nil)
 	if gate == nil {
@@ -190,6 +230,7 @@ func (c *call) leaveGate(silence error) {
 	gate.leave(c.lane)
 }
 
+// settle gives the caller its reply. Only the first one counts.
 func (c *call) settle(result reply) {
 	c.settleOnce.Do(func() {
 		c.reply = result
@@ -208,7 +249,9 @@ func isOver(ctx context.Context) bool {
 // does not tell whether it was sent, and one that was never sent needs no clean-up.
 type ttlArgument struct {
 	milliseconds int64
-	state        atomic.Int32
+	// state leaves unsent only once: go-redis makes it sent in MarshalBinary, or we make it abandoned. If both could
+	// happen, a request that nobody cleans up could take the lock, or a forgotten renewal could shorten a lease.
+	state atomic.Int32
 	// digits saves an allocation for each request.
 	digits [16]byte
 }
@@ -219,7 +262,7 @@ const (
 	abandoned
 )
 
-// MarshalBinary is how go-redis writes an argument.
+// MarshalBinary is how go-redis writes an argument. Its error keeps go-redis from completing an abandoned command.
 func (t *ttlArgument) MarshalBinary() ([]byte, error) {
 	t.state.CompareAndSwap(unsent, sent)
 	if t.state.Load() == abandoned {
@@ -242,6 +285,7 @@ func (t *ttlArgument) abandon() bool {
 }
 
 // growStack makes room for go-redis while the stack is empty. To copy a deep stack costs more than the command itself.
+// The parameter and the result only keep the compiler from removing the array.
 //
 //go:noinline
 func growStack(index int) byte {
