@@ -21,6 +21,7 @@ MARKERS = {
     "on_redis_7_0": "the manual's steps differ on Redis 7.0, which Debian 12 has, so every run adds that server",
     "thoroughly_on_redis_7_0": "only a thorough run adds Redis 7.0",
     "thoroughly_on_valkey_sid": "Valkey 9.1.2 has a fix here, so a thorough run adds the Valkey of Debian's sid",
+    "on_redis_8_and_valkey_9": "the two move slots differently, so every run uses exactly these servers",
     "only_on_valkey_9": "needs a command of Valkey 9",
 }
 # All these servers sync their files to the disk. In memory, that does not stall them or other tests.
@@ -44,6 +45,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
     if IS_THOROUGH and "thoroughly_on_valkey_sid" in markers and "valkey-sid" not in servers:
         servers = [*servers, "valkey-sid"]
+
+    if "on_redis_8_and_valkey_9" in markers:
+        servers = ["redis-8.8", "valkey-9.1"]
 
     if "only_on_valkey_9" in markers:
         servers = ["valkey-9.1"]

@@ -3,7 +3,7 @@
 # Further arguments go to pytest.
 #
 # THOROUGH=yes adds further servers and deployments, and the upgrades from earlier releases, which need `make variants`.
-# It needs Python 3.11 or later, openssl, and the debug build of the command-line tool.
+# It needs Python 3.11 or later, openssl, HAProxy, and the debug build of the command-line tool.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/python.sh
@@ -13,9 +13,9 @@ use_python
 # Each procedure has six to nine servers, which mostly wait.
 MOST_WORKERS=$(pytest_workers 14)
 
-# Some steps of the manual are only for this server, so each run needs it.
-scripts/servers.sh redis-7.0 >/dev/null
-[[ ${THOROUGH:-} != yes ]] || scripts/servers.sh valkey-9.1 valkey-sid >/dev/null
+# Some steps of the manual are only for one of these servers, so each run needs them.
+scripts/servers.sh redis-7.0 redis-8.8 valkey-9.1 >/dev/null
+[[ ${THOROUGH:-} != yes ]] || scripts/servers.sh valkey-sid >/dev/null
 
 pytest=(pytest tests/operations)
 [[ ${THOROUGH:-} == yes ]] || pytest+=(-m "not thorough")

@@ -22,6 +22,7 @@ from load import beside_lock_users, under_load
 from nodes import PASSWORD, Node, Site, succeeds, until
 from other_application import beside_other_applications
 from restarts import follows_its_primary, restart_all
+from sender import Sender
 
 from kit.aio import read
 from kit.paths import MODULE, ROOT, released_module
@@ -214,10 +215,11 @@ async def test_cluster_upgrade_in_the_order_of_a_statefulset(site: Site) -> None
 
 
 @pytest.mark.on_every_server
-async def test_a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
+async def test_a_plain_sentinel_failover_costs_no_renewed_lease_but_loses_releases(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
     old = group.servers[0]
+    _, token = await Sender(group, "report").send("LOCK.REENTER", "anna", 600_000, "HOLD", 1)
 
     # A plain failover loses other applications' writes, with or without the module.
     async with beside_lock_users(group, allows_quarantine=True) as load:
@@ -232,12 +234,21 @@ async def test_a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> N
 
         await promoted.shows(role="master")
         await until("the other replica confirms a grant", lambda: old.ask("LOCK.ACQUIRE", "lost", "owner", 1000))
+        assert await old.ask("LOCK.RELEASE", "report", "anna") == 0
         await other.ask("REPLICAOF", "127.0.0.1", promoted.port)
 
         await promoted.shows(lock_quarantine_cause="full_sync")
         await load.holders_renew()
 
     assert int((await promoted.info())["lock_reclaims"]) > 0
+
+    await promoted.ask("LOCK.QUARANTINE", "END")
+    rival = Sender(group, "report")
+    assert await rival.send("LOCK.ACQUIRE", "ben", 1000) is None
+
+    breaking = ("--node-timeout", "30s", "break", "report", "--owner", "anna", "--fence", token)
+    await succeeds(*group.tool(), *breaking, REDISCLI_AUTH=PASSWORD)
+    assert await rival.send("LOCK.ACQUIRE", "ben", 1000)
 
 
 @pytest.mark.thorough
@@ -325,18 +336,9 @@ async def test_adding_and_removing_a_shard(site: Site) -> None:
         await cluster.agrees()
 
     async with under_load(cluster) as load:
-        primary = await cluster.add_server()
+        shard = await cluster.add_shard()
+        primary = shard[0]
         primary_id = await primary.ask("CLUSTER", "MYID")
-        await cluster.manage("add-node", primary.address, member.address)
-        await cluster.agrees()
-
-        shard = [primary]
-        for _ in range(2):
-            shard.append(await cluster.add_server())
-            as_replica = ("--cluster-slave", "--cluster-master-id", primary_id)
-            await cluster.manage("add-node", shard[-1].address, primary.address, *as_replica)
-            await cluster.agrees()
-        await cluster.end_first_quarantine(shard)
 
         await move_one_slot(member_id, primary_id)
         assert int((await primary.info())["lock_held"]) > 0
