@@ -30,7 +30,7 @@ listen locks
 
 @contextmanager
 def haproxy(*lines: str) -> Iterator[int]:
-    """Runs a TCP proxy with these further lines, which name its servers. Yields its port."""
+    """Runs a TCP proxy named `locks` with these further lines, which name its servers. Yields its port."""
     with reserved_port() as port, tempfile.TemporaryDirectory(prefix="redislock-") as folder:
         file = Path(folder) / "haproxy.cfg"
         file.write_text(CONFIGURATION.format(port=port, lines="\n".join(lines)))

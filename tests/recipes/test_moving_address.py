@@ -20,8 +20,9 @@ CLIENT_KILL = "CLIENT KILL TYPE normal"
 RETRY_ON_ERROR = "retry_on_error=[redis.ReadOnlyError]"
 RECONNECT_ON_ERROR = 'reconnectOnError: (error) => error.message.startsWith("READONLY")'
 
+# For a moment, HAProxy can take both servers for healthy. The first line keeps clients out until it has decided.
 HEALTH_CHECK = r"""
-    balance roundrobin
+    tcp-request connection reject if { nbsrv(locks) gt 1 }
     option tcp-check
     tcp-check send "INFO replication\r\nQUIT\r\n"
     tcp-check expect string role:master
@@ -74,17 +75,16 @@ class MovingAddress:
 
         servers = [f"server {node.port} {node.address} {server_option}" for node in group.nodes]
         self.port = running.enter_context(haproxy(HEALTH_CHECK, *servers))
-        until(self._leads_only_to_the_primary, "HAProxy finds the primary", pause=0.1)
+        until(self._leads_to_the_primary, "HAProxy finds the primary", pause=0.1)
 
     def fail_over(self) -> None:
         self.old.call("FAILOVER")
 
         until(lambda: says(self.old, "master_link_status:up"), "the servers swap their roles", pause=0.1)
-        until(self._leads_only_to_the_primary, "the address moves", pause=0.1)
+        until(self._leads_to_the_primary, "the address moves", pause=0.1)
 
-    def _leads_only_to_the_primary(self) -> bool:
-        # While HAProxy takes both servers for healthy, it alternates between them.
-        return all("role:master" in (ask(self.port, "INFO", "replication") or "") for _ in range(2))
+    def _leads_to_the_primary(self) -> bool:
+        return "role:master" in (ask(self.port, "INFO", "replication") or "")
 
 
 @pytest.fixture
@@ -182,3 +182,5 @@ def test_a_guarded_write_fails_until_another_write_has_reconnected(running: Exit
 
         client.set("other", 1)
         assert lock.guarded("INCR", "stock") == 1
+
+    assert not address.new.call("EXISTS", "lock:stock")
