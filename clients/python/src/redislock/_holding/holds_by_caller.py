@@ -39,6 +39,7 @@ class Hold:
     token: Any = None
     lease: Lease | None = None
     # Who called `acquire`: a thread's id, a greenlet, or a weak reference to a task.
+    # It is None if the program has set the token by hand. Two such holds don't count as those of one caller.
     caller: object = None
 
     # The lock (`_lock.py`) changes these three.
@@ -58,7 +59,10 @@ class Hold:
     is_rival: bool = False
 
     def is_open(self) -> bool:
-        """Whether its release is still to come. After `do_acquire`, a hold has a lease but no token."""
+        """Whether its release is still to come.
+
+        `Lock.do_acquire` does not set the token, as in redis-py. So a hold with only a lease can be open, too.
+        """
         return self.token is not None or (self.lease is not None and not self.lease.released)
 
     def is_inherited(self) -> bool:
@@ -70,14 +74,16 @@ class Hold:
         return self.lease is not None and self.lease.is_lost()
 
     def replace(self, inherited: "Hold", was_over: bool) -> None:
-        """Lets the task that has lost the inherited hold go on with this one, if a child task has acquired it.
+        """Makes this hold of a child task the successor of the hold that its parent has lost (rule 3).
 
+        `inherited` is the hold that the caller's ticket led to before. It has nothing to do with a fork.
         The asyncio lock calls this after a grant. `was_over` says whether the loss was known when `acquire` was called.
         """
         # A child may acquire many times, but the parent's ticket still leads to the first hold.
         first = (inherited.replaced and inherited.replaced()) or inherited
 
-        # A task that acquires again has a new ticket. A parent that has released in time has nothing to go on with.
+        # A task that acquires again needs no successor, since its new ticket leads to the new hold.
+        # A parent that has released in time has nothing to go on with.
         if first.caller == self.caller or not (first.is_open() or first.is_lost()):
             return
 
@@ -174,6 +180,7 @@ class Local:
     def hold(self) -> Hold:
         """What the caller may renew and release, by rules 1 and 2. An empty hold if there is nothing."""
         latest: Hold | None = getattr(self._latest, "hold", None)
+        # With `per_thread`, this also stops a thread that only has a copy of the ticket, as in `asyncio.to_thread`.
         if latest is None:
             return Hold()
 
@@ -181,7 +188,7 @@ class Local:
         return own if own and (own is latest or own.is_open()) else latest
 
     def catch_up(self, is_exclusive: bool) -> None:
-        """Has a task that inherited a lease go on with the next one of the same caller, once the first is over.
+        """Moves a child task on to its parent's new hold, once the lease that it has inherited is over (rule 4).
 
         For example, a leader starts a task that renews, loses the lock, and acquires it again. Without this, that task
         would keep renewing the lost lease. A lease that another caller has acquired stays that caller's.
@@ -208,7 +215,7 @@ class Local:
 
     @property
     def lease(self) -> Lease | None:
-        """What `lost` and `fence` tell of. A loss stays visible after the release. Every thread may look."""
+        """The lease that `lost` and `fence` describe, in any thread. A loss stays visible after the release."""
         own = self.own()
         if own and own.lease and (own.lease.lost or not own.lease.released):
             return own.lease
@@ -242,6 +249,7 @@ class ReplacedLocal(Local):
 
     def keep(self, ticket: Ticket, hold: Hold) -> None:
         super().keep(ticket, hold)
+        # A hold from `do_acquire` has no token, and must not erase the one that the program has set.
         if hold.token is not None:
             self.replacement.token = hold.token
         if hold.lease is not None:
