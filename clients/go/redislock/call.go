@@ -51,12 +51,13 @@ type call struct {
 	timeout time.Duration
 	// countsTimeAtGate makes the timeout include the wait for a slot. A release sets it, so that its caller returns in
 	// time. Other calls don't, or the last ones of a burst would time out although the server is healthy.
+	// If the timeout ends at the gate, run goes on waiting for a slot, and then has no timer that frees it.
 	countsTimeAtGate bool
 	// mayShareConfirmation lets a request of a burst end with errWouldBlock, so that it is sent again with a mailbox.
 	mayShareConfirmation bool
 	// ttl is the argument of that name, if the command has one.
 	ttl ttlArgument
-	// onReturn, if set, gets the reply of go-redis, even if nobody waits for it any more.
+	// onReturn, if set, gets the result of run, even if nobody waits for it any more, or the command was never sent.
 	onReturn func(reply)
 
 	// cmd is made by start. run may replace it and hooks may change it, so read it only after the server has replied.
@@ -126,7 +127,7 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		defer time.AfterFunc(suspicionTime, func() { c.giveUpIfReplaced(ctx, link, node) }).Stop()
 	}
 
-	// The time behind our own commands is not the server's, so the timeout usually starts anew after the gate.
+	// A wait behind our own commands does not mean that the server is slow. So the timeout usually restarts after it.
 	isGateFull := !node.gate.tryEnter(c.lane)
 	if isGateFull {
 		if !c.countsTimeAtGate {
@@ -148,6 +149,7 @@ func (c *call) run(ctx context.Context, link *link) reply {
 	isInBurst := isGateFull || node.gate.inFlight(c.lane) > mostBlocking
 	mustNotBlock := c.mayShareConfirmation && isInBurst && node.mayHaveMailbox()
 
+	// This saves the round trip that would end in NOMAILBOX. hasReplicas is never cleared.
 	if mustNotBlock && node.hasReplicas.Load() {
 		c.leaveGate(nil)
 		return reply{err: errWouldBlock}
@@ -207,6 +209,7 @@ func (c *call) giveUpIfReplaced(ctx context.Context, link *link, silent node) {
 		case <-time.After(watchTime):
 		}
 
+		// Each of go-redis's node clients has its own nodeState, so another pointer means that the route has changed.
 		if current, err := link.locate(ctx, c.key); err == nil && current.nodeState != silent.nodeState {
 			c.leaveGate(errMoved)
 			c.settle(reply{err: errMoved})
@@ -294,7 +297,7 @@ func growStack(index int) byte {
 	return room[index]
 }
 
-// backOff pauses before the next try: longer after more tries, and never the same for two clients.
+// backOff pauses before the next try, with exponential backoff and jitter, for at most limit.
 func backOff(ctx context.Context, tries int, limit time.Duration) {
 	longest := min(time.Second, 50*time.Millisecond<<min(tries, 5))
 
