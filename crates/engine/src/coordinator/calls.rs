@@ -45,6 +45,9 @@ impl Coordinator {
     }
 
     /// Renews a lease now, with its current TTL or a new one. A short TTL shortens the lease.
+    ///
+    /// A renewal that [got no reply](Self::handle_failure) may still arrive. So that node's later grants count for no more
+    /// than its TTL. Rely on [`state`](Self::state), and not on the TTL that you have asked for.
     pub fn renew(&mut self, lock: LockId, ttl: Option<Duration>, now: Moment) -> Call {
         let ttl = ttl.map(|ttl| Duration::from_millis(millis(ttl)));
         self.call_as_holder(lock, now, |call| Input::Renew(call, ttl))
@@ -72,6 +75,9 @@ impl Coordinator {
     }
 
     /// Makes an exclusive lock a shared one. Stop writing before this call.
+    ///
+    /// A downgrade that [got no reply](Self::handle_failure) may still arrive. So with a single node, its owner gets no
+    /// exclusive lock on the key for one TTL, or for 10 seconds if that is longer.
     pub fn downgrade(&mut self, lock: LockId, now: Moment) -> Call {
         self.call_as_holder(lock, now, Input::Downgrade)
     }

@@ -165,3 +165,22 @@ async fn an_upgrade_follows_an_answered_downgrade_at_once() {
 
     assert!(!setup.admits_reader());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_follows_a_cancelled_wait_for_an_upgrade() {
+    let setup = Setup::new();
+    let request = setup.locker.lock("k").owner(&Owner::random()).reentrant().ttl(LONG);
+    let _outer = request.clone().shared().acquire().await.unwrap();
+    let other_reader = setup.locker.lock("k").shared().acquire().await.unwrap();
+    let is_waiting = || setup.server.info("lock_waiters") == "1";
+
+    tokio::select! {
+        outcome = request.acquire() => panic!("{outcome:?}"),
+        () = eventually("the upgrade waits", is_waiting) => {}
+    }
+    eventually("the wait has ended", || !is_waiting()).await;
+    other_reader.release().await.unwrap();
+
+    let _writer = request.acquire_within(SOON).await.unwrap();
+    assert!(!setup.admits_reader());
+}
