@@ -146,6 +146,7 @@ func (c *call) run(ctx context.Context, link *link) reply {
 	// With the module's setting replicas, a plain request blocks its connection until the replicas have its grant. A burst
 	// would occupy the pool, so its requests end with errWouldBlock. Their callers send them again with a mailbox, where
 	// they await the replicas together. A lone request may block, and so must all if the server offers no mailbox.
+	// On such a server, errWouldBlock would only waste a call, because acquisition.ask falls back to a plain request.
 	isInBurst := isGateFull || node.gate.inFlight(c.lane) > mostBlocking
 	mustNotBlock := c.mayShareConfirmation && isInBurst && node.mayHaveMailbox()
 
