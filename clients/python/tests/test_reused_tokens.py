@@ -75,6 +75,25 @@ def test_the_background_spares_a_grant_that_this_process_has_not_seen(front, pro
 
 
 @one_of_each
+@pytest.mark.parametrize("has_locked_again", [True, False])
+def test_a_second_call_of_release_ends_only_the_old_lease(front, proxy, one_server, has_locked_again):
+    old = acquired(front, front.client(proxy.port))
+    fail_to_release(front, proxy, old)
+
+    expected = []
+    if has_locked_again:
+        one_server.call("LOCK.BREAK", KEY)
+        new = acquired(front, one_server.admin)
+        expected = [new.fence]
+
+    proxy.rejections = 0
+    old.retry_for = 60
+    front.do(old.release())
+
+    assert fences(one_server) == expected
+
+
+@one_of_each
 def test_the_next_request_keeps_its_queue_position(front, proxy, one_server):
     old = acquired(front, front.client(proxy.port))
     fail_to_release(front, proxy, old)

@@ -104,7 +104,7 @@ class Release:
         try:
             return all([await self._has_key(key, send) for key in keys])
         except self.lease.link.errors.ResponseError:
-            # A quarantine or an ACL hides the token, so only this process's own grants can warn us.
+            # A quarantine, NOREPLICAS or an ACL hides the token, so only this process's own grants can warn us.
             if self.later_fences:
                 raise
             return True
