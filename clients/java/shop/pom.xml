@@ -67,7 +67,7 @@
     <dependency>
       <groupId>redislock</groupId>
       <artifactId>redislock-spring</artifactId>
-      <version>0.9.3</version>
+      <version>0.9.4</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.integration</groupId>
