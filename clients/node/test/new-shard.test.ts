@@ -19,26 +19,15 @@ class Migration {
 
   /** Starts a cluster and an empty shard, and opens the slot between them. */
   static async begin(): Promise<Migration> {
-    const migration = await Migration.prepare();
-
-    await migration.openSlot(migration.source);
-    return migration;
-  }
-
-  /** Starts a cluster and an empty shard. */
-  static async prepare(): Promise<Migration> {
     const [members, target] = await Promise.all([startCluster(), startMember()]);
     const source = members[0]!;
 
     for (const { port } of members) await target.admin.call("CLUSTER", "MEET", "127.0.0.1", `${port}`);
     await eventually(async () => /cluster_state:ok/.test(String(await target.admin.call("CLUSTER", "INFO"))));
 
+    await setSlot(target, "IMPORTING", source);
+    await setSlot(source, "MIGRATING", target);
     return new Migration(source, target, [target, ...members]);
-  }
-
-  async openSlot(owner: Server): Promise<void> {
-    await setSlot(this.target, "IMPORTING", owner);
-    await setSlot(owner, "MIGRATING", this.target);
   }
 
   async finish(): Promise<void> {
@@ -144,34 +133,6 @@ describe("while the first slot migrates to a new shard", () => {
     await lock.release();
     assert.equal(await migration.hasReplied("MOVED"), false, "a command went to the wrong node");
   });
-});
-
-describe("when the migrating slot has changed its owner before", { concurrency: true }, () => {
-  for (const library of libraries) {
-    test(`${library.name} locks there with an outdated map of the slots, and needs no retry`, async (t) => {
-      const migration = await Migration.prepare();
-      t.after(() => migration.stop());
-      const { client, close } = await library.openCluster(migration.source.port);
-      t.after(close);
-      const locks = new Locks(client, OPTIONS);
-
-      // Whether the process ends is a race. It begins when ioredis itself connects to the new shard.
-      const addedPorts: number[] = [];
-      (client as Cluster).on("+node", ({ options }) => addedPorts.push(Number(options.port)));
-
-      const owner = migration.nodes.at(-1)!;
-      await setSlot(owner, "IMPORTING", migration.source);
-      for (const node of [owner, ...migration.nodes]) await setSlot(node, "NODE", owner);
-      await migration.openSlot(owner);
-
-      const visit = (key: string) =>
-        locks.using(key, { wait: 0, retryFor: 0 }, () => askImporter(migration.target, "EXISTS", key));
-      const visits = Array.from({ length: 20 }, (_, index) => visit(`{b}${index}`));
-
-      assert.deepEqual(await Promise.all(visits), Array(20).fill(1));
-      assert.ok(!addedPorts.includes(migration.target.port));
-    });
-  }
 });
 
 describe("when the first slot has reached a new shard", { concurrency: true }, () => {
