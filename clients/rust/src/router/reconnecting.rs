@@ -97,7 +97,7 @@ impl Router {
     }
 
     /// Decides what becomes of a request whose connection has closed.
-    pub(super) fn resend_or_fail(&mut self, id: RequestId, why: &Failure) {
+    fn resend_or_fail(&mut self, id: RequestId, why: &Failure) {
         let Some(request) = self.requests.get_mut(id) else { return };
         request.forget_route(&mut self.cx);
 

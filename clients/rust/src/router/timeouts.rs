@@ -105,14 +105,7 @@ impl Router {
         let has_not_opened = !request.was_sent();
         let is_behind_blocked_command = request.is_release();
 
-        if is_behind_blocked_command && request.terms.upgrades {
-            // Every cancelled wait for an upgrade ends here, and the server drops the commands behind a blocked one. As a
-            // stray, this release would delay the owner's next upgrade by a TTL. So it leaves the connection first.
-            self.report_result(id, Err(no_reply.clone()));
-            self.requests[id].detach(&mut self.cx);
-            self.close(connection, &no_reply);
-            self.resend_or_fail(id, &no_reply);
-        } else if has_not_opened || is_behind_blocked_command {
+        if has_not_opened || is_behind_blocked_command {
             // `close` ends the blocked command. It forgets an unsent request, and resends a release on the shared connection.
             self.report_result(id, Err(no_reply.clone()));
             self.close(connection, &no_reply);

@@ -193,7 +193,7 @@ fn an_unanswered_downgrade_delays_no_upgrade_over_several_nodes() {
 }
 
 #[test]
-fn the_unanswered_downgrade_of_a_cancelled_upgrade_delays_the_next_upgrade() {
+fn the_unanswered_cleanup_of_a_cancelled_upgrade_delays_no_upgrade() {
     let mut coordinator = coordinator(1);
     try_acquire(&mut coordinator, reentrant(Mode::Shared), 0).unwrap();
 
@@ -202,8 +202,7 @@ fn the_unanswered_downgrade_of_a_cancelled_upgrade_delays_the_next_upgrade() {
     coordinator.cancel(call, at(0));
     leave_unanswered(&mut coordinator, "LOCK.RELEASE HOLD 2; LOCK.DOWNGRADE", 0);
 
-    assert!(try_acquire(&mut coordinator, reentrant(Mode::Exclusive), 25_000).is_none());
-    assert!(try_acquire(&mut coordinator, reentrant(Mode::Exclusive), 30_000).is_some());
+    assert!(try_acquire(&mut coordinator, reentrant(Mode::Exclusive), 0).is_some());
 }
 
 #[test]
