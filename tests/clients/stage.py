@@ -72,6 +72,8 @@ class Driver:
     def __init__(self, process: asyncio.subprocess.Process, log_file: TextIO) -> None:
         self.lacks = set(EXTRAS)
         """Orders and options that the client does not have, or `background` for all work between its calls."""
+        self.networks: list[Network] = []
+        """Its proxies last as long as it runs: it keeps its clients, which must not reach another scenario's port."""
         self._process = process
         self._log_file = log_file
         self._log = ""
@@ -136,6 +138,9 @@ async def drive(command: str) -> AsyncIterator[Driver]:
             driver.signal(signal.SIGKILL)
             await process.wait()
 
+            for network in driver.networks:
+                network.close()
+
 
 def fields(flat: list[Any]) -> dict[str, Any]:
     return dict(zip(flat[::2], flat[1::2], strict=True))
@@ -187,9 +192,14 @@ class Stage:
         self.database = 0
         """Where the rival locks, and where the stage looks for holders and waiters."""
         self.log: list[str] = []
-        self.network = Network(server, self._note)
+        self.network = self._new_network(server)
         self.began = time.monotonic()
         self.failure: Exception | None = None
+
+    def _new_network(self, server: int) -> Network:
+        network = Network(server, self._note)
+        self.driver.networks.append(network)
+        return network
 
     def _note(self, text: str) -> None:
         self.log.append(f"{time.monotonic() - self.began:7.3f} {text}")
@@ -200,7 +210,7 @@ class Stage:
 
     async def connect_through_proxy(self, server: int) -> None:
         """Goes on with a new client, which has never seen another server."""
-        self.network = Network(server, self._note)
+        self.network = self._new_network(server)
         await self.connect()
 
     async def connect_directly(self, server: int, address: int | None = None, kind: str | None = None) -> None:

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from typing import Literal
 
 from .aio import read
@@ -41,6 +41,11 @@ class Link:
         self.client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, without_lingering)
         self.client.transport.abort()
 
+    def close(self) -> None:
+        """Ends the connection on both sides, and drops what it holds back."""
+        if self._task:
+            self._task.cancel()
+
 
 class Network:
     """All connections of one client.
@@ -65,15 +70,24 @@ class Network:
         self.latest: dict[str, list[str]] = {}
         """For each word, the latest request with it, as the client sent it."""
         self._note = note
+        self._cleanup = ExitStack()
         self._silent = False
         self._is_away = False
         self.traps: dict[str, tuple[str, asyncio.Future[Link]]] = {}
 
     async def listen(self) -> int:
-        # It listens until the run ends: the driver keeps its client, which must not reach another scenario's port.
-        self._port = lasting_port()
-        self._listener = await asyncio.start_server(self._serve, "127.0.0.1", self._port)
+        """Listens on a new port until `close`, and returns that port."""
+        self._port = lasting_port(self._cleanup)
+        await self._start_listener()
         return self._port
+
+    def close(self) -> None:
+        """Frees all ports and connections."""
+        self._is_away = True
+        self._cleanup.close()
+
+        for link in self._links:
+            link.close()
 
     @asynccontextmanager
     async def down(self) -> AsyncIterator[None]:
@@ -85,7 +99,7 @@ class Network:
             yield
         finally:
             self.resume()
-            self._listener = await asyncio.start_server(self._serve, "127.0.0.1", self._port)
+            await self._start_listener()
 
     def forget(self) -> None:
         """Resets each present link at its next request, as a load balancer does after its idle timeout."""
@@ -128,6 +142,10 @@ class Network:
 
     async def open_links(self) -> int:
         return sum(not link.client.is_closing() for link in self._links)
+
+    async def _start_listener(self) -> None:
+        self._listener = await asyncio.start_server(self._serve, "127.0.0.1", self._port)
+        self._cleanup.callback(self._listener.close)
 
     async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         if self._is_away:

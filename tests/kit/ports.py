@@ -37,9 +37,9 @@ def free_port() -> int:
         return port
 
 
-def lasting_port() -> int:
-    """A port that stays reserved until this process ends, also while nothing listens there."""
-    return _bind("127.0.0.1", _lasting.enter_context(ExitStack()))
+def lasting_port(cleanup: ExitStack = _lasting) -> int:
+    """A port that stays reserved until `cleanup` closes or this process ends, also while nothing listens there."""
+    return _bind("127.0.0.1", cleanup.enter_context(ExitStack()))
 
 
 def _bind(host: str, sockets: ExitStack) -> int:
