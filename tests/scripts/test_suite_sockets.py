@@ -7,10 +7,10 @@ from contextlib import closing
 import pytest
 
 from kit.aio import ask, start
-from kit.paths import ROOT
+from kit.paths import ROOT, VERSIONS
 from kit.resp import encode
 
-SERVER = os.environ.get("REDISLOCK_SERVERS", "default").split(",")[0]
+SERVER = VERSIONS[0]
 AGREEING_DRIVER = 'while read -r number order; do echo "$number ok"; done'
 
 
