@@ -45,6 +45,11 @@ pub(super) enum Exception {
     /// `alsoPropagate` skips all that such a link causes. The replica then keeps those keys. So no node evicts meanwhile.
     EvictionInAtomicMigration,
 
+    /// Valkey 9.0.3 can crash if it closes a connection that an I/O thread is about to read (docs/versions.md,
+    /// valkey-io/valkey#3458). That happens to the link of an atomic slot migration when the migration ends. The stack trace has
+    /// only the server's `ioThreadReadQueryFromClient` and `parseInputBuffer`. So with I/O threads, its slots move key by key.
+    AtomicMigrationWithThreads,
+
     /// On Valkey 9, COPY of a hash whose fields have all expired makes an empty hash, which RESTORE and MIGRATE refuse, also
     /// without the module. So no field gets a short TTL.
     CopyOfExpiredFields,
@@ -79,6 +84,7 @@ impl Exception {
             Self::EvictionInBlockedPop => release >= (7, 4) && case.is_cluster() && case.evicts(),
             Self::MsetexInForeignSlot => is_valkey && case.has(Feature::Migration),
             Self::EvictionInAtomicMigration => is_valkey && case.evicts(),
+            Self::AtomicMigrationWithThreads => is_valkey && release == (9, 0) && has_threads,
             Self::CopyOfExpiredFields => is_valkey && release >= (9, 0),
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
             Self::StalledPipeline => is_early_valkey_9,
