@@ -46,8 +46,8 @@ pub(super) enum Exception {
     EvictionInAtomicMigration,
 
     /// Valkey 9.0.3 can crash if it closes a connection that an I/O thread is about to read (docs/versions.md,
-    /// valkey-io/valkey#3458). That happens to the link of an atomic slot migration when the migration ends. The stack trace has
-    /// only the server's `ioThreadReadQueryFromClient` and `parseInputBuffer`. So with I/O threads, its slots move key by key.
+    /// valkey-io/valkey#3458). That happens to the link of an atomic slot migration when the migration ends, also without
+    /// the module. So with I/O threads, its slots move key by key.
     AtomicMigrationWithThreads,
 
     /// On Valkey 9, COPY of a hash whose fields have all expired makes an empty hash, which RESTORE and MIGRATE refuse, also
