@@ -9,7 +9,7 @@
 //! ```text
 //! Ctx -+- QueryCtx --- ReadCtx -+- WriteCtx
 //!      +- EventCtx              +- FilterCtx
-//!      +- UnlinkCtx
+//!      +- UnlinkCtx             +- SlotSnapshotCtx
 //!      +- RoleCtx
 //! ```
 //!
@@ -57,6 +57,8 @@ contexts! {
     WriteCtx: ReadCtx;
     /// For the command filter. The server has not begun the command, so it would not replicate a write.
     FilterCtx: ReadCtx;
+    /// For the forked child that writes the snapshot of an atomic slot migration. It may also add records to that snapshot.
+    SlotSnapshotCtx: ReadCtx;
     /// For a keyspace event. It may open keys as a [`ReadCtx`] does, but sends no command: the server may have collected
     /// deletions, which Redis 7.0 would drop.
     EventCtx: Ctx;
@@ -84,6 +86,17 @@ calls! {
         RedisModule_NotifyKeyspaceEvent(class, event.as_ptr(), key.raw());
     /// Reports a change of the key to clients that WATCH or track it.
     signal_modified(key: Str<'_>) = RedisModule_SignalModifiedKey(key.raw());
+}
+
+calls! {
+    impl SlotSnapshotCtx;
+
+    /// Sends a record to the new node, before the keys. The server leaves it out if the key's slot does not migrate.
+    ///
+    /// Not every server has this function, but only those that have it make such a context.
+    add_record(key: Str<'_>, record: &[u8]) = RedisModule_ClusterPropagateForSlotMigration(
+        REDISLOCK_APPLY.as_ptr(), c"sb".as_ptr(), key.raw(), record.as_ptr().cast::<c_char>(), record.len()
+    );
 }
 
 calls! {
