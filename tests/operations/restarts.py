@@ -1,4 +1,4 @@
-"""The rolling restart of docs/maintenance.md, with its steps in the order of the page."""
+"""The rolling restart of docs/maintenance.md with the stop hook. Its steps are in the order of the page."""
 
 import re
 from collections.abc import Awaitable, Callable

@@ -452,7 +452,7 @@ async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: 
         hook = await primary.script("stop-hook.sh", **login)
         assert (hook.status, "rename-command" in hook.output, "ACL" in hook.output) == (1, True, False), hook
         assert 'See "The stop hook fails" in docs/troubleshooting.md' in hook.output
-        assert "\n## The stop hook fails\n" in (ROOT / "docs/troubleshooting.md").read_text()
+        assert "[The stop hook fails](stop-hook.md)" in (ROOT / "docs/troubleshooting.md").read_text()
 
         # The page says to delete the line.
         await primary.stop()
