@@ -1,4 +1,7 @@
-"""The Python recipes of docs/patterns.md do what the page says. test_leader.py has the leader election."""
+"""The Python recipes of docs/patterns.md do what the page says.
+
+test_workers.py has those for SIGTERM, and test_leader.py has the leader election.
+"""
 
 import getpass
 import re
@@ -22,7 +25,8 @@ from kit.server import Server
 from kit.waiting import until
 
 PAGE = (ROOT / "docs/patterns.md").read_text()
-SEMAPHORE, CACHE, WAITING, TRANSACTION, FENCING, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+OWN_SECTIONS, _ = PAGE.split("\n## Is my lock released on SIGTERM?\n")
+SEMAPHORE, CACHE, WAITING, TRANSACTION, FENCING = re.findall(r"```python\n(.*?)```", OWN_SECTIONS, re.DOTALL)
 [COLUMNS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
 
 # How many requests want the same lock at once.

@@ -1,4 +1,4 @@
-"""The recipes of docs/packages.md for SIGTERM, and for passing a lock to a worker, in each language.
+"""The recipes of docs/patterns.md for SIGTERM, and for passing a lock to a worker, in each language.
 
 Each program of the folder `workers` takes a server's URL and a mode. The mode `handled` runs the recipe for SIGTERM,
 and `request` and `worker` run the two cells of the page's table. Python's mode `cleanup` runs the recipe with work that
@@ -31,10 +31,10 @@ def section(page: str, heading: str) -> str:
     return text.partition("\n##")[0]
 
 
-STOPPING = section("docs/packages.md", "Is my lock released on SIGTERM?")
+STOPPING = section("docs/patterns.md", "Is my lock released on SIGTERM?")
 RECIPES = dict(re.findall(r"^\*\*([\w. ]+?)\.?\*\*[^\n]*(?:\n[^\n]+)*\n\n```\w+\n(?s:(.*?))```", STOPPING, re.M))
 
-PASSING = section("docs/packages.md", "Passing a lock to a worker")
+PASSING = section("docs/patterns.md", "Passing a lock to a worker")
 CALLS = {row[0]: row[1:] for row in re.findall(r"^\| (\S+) \| `(.*?)`.* \| `(.*?)` \|$", PASSING, re.M)}
 
 KEY = "lock:report"
