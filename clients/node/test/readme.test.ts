@@ -29,8 +29,10 @@ describe("the README's examples", () => {
       const output = run(`${page}/readme.js`);
       if (!hasGuard) return assert.rejects(output, /LOCK.GUARD needs/);
       assert.match(await output, printed);
-      assert.match(String(await server.admin.get("orders:42:state")), /sent under \d+/);
-      assert.deepEqual((await server.admin.keys("*")).sort(), ["orders:42:state", "stock:7:left"]);
+
+      const order = page === "released" ? "orders:42:state" : "order:42:state";
+      assert.match(String(await server.admin.get(order)), /sent under \d+/);
+      assert.deepEqual((await server.admin.keys("*")).sort(), [order, "stock:7:left"]);
     });
   }
 
