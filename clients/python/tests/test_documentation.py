@@ -90,7 +90,7 @@ def test_fastapi_serves_more_requests_for_one_key_than_it_has_threads(one_server
         async def send(message):
             messages.append(message)
             if message["type"] == "http.response.start":
-                fences.extend(holder["fence"] for holder in one_server.holders("lock:orders:42"))
+                fences.extend(holder["fence"] for holder in one_server.holders("lock:order:42"))
 
         request = {"type": "http", "method": "POST", "path": "/orders/42/ship", "headers": [], "query_string": b""}
         await program["app"](request, asyncio.Event().wait, send)
@@ -102,7 +102,7 @@ def test_fastapi_serves_more_requests_for_one_key_than_it_has_threads(one_server
 
     assert asyncio.run(main()) == [b'{"shipped":42}'] * 200
     assert len(set(fences)) == 200, "each request has held the lock alone"
-    assert not one_server.holders("lock:orders:42")
+    assert not one_server.holders("lock:order:42")
 
 
 def test_the_sentinel_example_of_the_readme_outlasts_a_silent_sentinel(proxy, capsys):
