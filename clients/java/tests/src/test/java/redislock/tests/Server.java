@@ -8,6 +8,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -93,6 +94,12 @@ final class Server implements AutoCloseable {
 
     long ttl(String key) {
         return (Long) call("PTTL " + key);
+    }
+
+    /** Allows two minutes in each direction, so use it only for long leases. */
+    void assertTtl(String key, Duration expected) {
+        Duration actual = Duration.ofMillis(ttl(key));
+        assertTrue(actual.minus(expected).abs().toMinutes() < 2, "the ttl is " + actual + ", and not " + expected);
     }
 
     void awaitWaiters(String key, int count) throws Exception {
