@@ -1,6 +1,8 @@
 //! Where a node is: a server, the primary that Sentinels name, or a cluster.
 
 mod access;
+#[cfg(feature = "tls")]
+mod pem;
 mod query;
 
 use std::fmt;

@@ -10,6 +10,11 @@ use crate::exit::{Failure, USAGE};
 /// The variable in which `redis-cli` looks for its password.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
+/// Every certificate and key in PEM format begins with this.
+const PEM_BEGINNING: &str = "-----BEGIN";
+
+pub(super) const PEM_AS_ARGUMENT: &str = "an argument is the text of a key or certificate, but --key-file, --cert and --cacert take the name of a file";
+
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Login and TLS")]
 pub(crate) struct Login {
@@ -105,7 +110,16 @@ fn usage_error(message: impl Into<String>) -> Failure {
     Failure::new(USAGE, message)
 }
 
+/// Whether a text may have a private key, as after `--key-file "$KEY"`. No message may quote such a text.
+pub(super) fn has_pem(text: &str) -> bool {
+    text.contains(PEM_BEGINNING)
+}
+
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
+    if has_pem(&file.to_string_lossy()) {
+        return Err(usage_error(PEM_AS_ARGUMENT));
+    }
+
     std::fs::read(file).map_err(|error| usage_error(format!("{option} {}: {error}", file.display())))
 }
 

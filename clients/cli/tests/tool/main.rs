@@ -1,5 +1,6 @@
 //! The tests of the program `redislock`. They are one test program, because each one takes long to link.
 
+mod certificate_files;
 mod cron;
 mod doctor;
 mod doctor_groups;
@@ -12,6 +13,7 @@ mod labels;
 mod messages;
 mod orphans;
 mod overlaps;
+mod password_files;
 mod passwords;
 mod program;
 mod released;

@@ -1,0 +1,106 @@
+//! Password files as people write them. No message may show their content.
+
+use redislock_testkit::{Server, Version};
+
+use crate::support::*;
+
+const SECRET: &str = "hunter2";
+const HINT: &str = "quotes and stray spaces";
+
+/// The locker and the doctor each open their own connections.
+const SUBCOMMANDS: [&str; 3] = ["exec -n -k k true", "list", "doctor"];
+
+/// Runs the program with this content in the file `password`, and returns its status and its messages.
+#[track_caller]
+fn run(content: &str, arguments: &str, server: &Server) -> (i32, String) {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("password"), format!("{content}\n")).unwrap();
+
+    let (status, output, told) =
+        shell(&format!("cd {}; redislock {arguments}", folder.path().display()), server);
+    let messages = output + &told;
+    assert!(!messages.contains(SECRET), "{messages}");
+
+    (status, messages)
+}
+
+#[track_caller]
+fn log_in(content: &str, subcommand: &str, server: &Server) -> (i32, String) {
+    run(content, &format!("-u {} --password-file password {subcommand}", server.addr()), server)
+}
+
+#[test]
+fn a_refused_password_with_quotes_or_a_stray_space_gets_a_hint() {
+    let server = settings().requires_password(SECRET).start();
+    assert_eq!(log_in(SECRET, "list", &server), (0, String::new()));
+
+    for content in ["\"hunter2\"", "'hunter2'", "hunter2 ", " hunter2", "hunter2\t"] {
+        for subcommand in SUBCOMMANDS {
+            let (status, messages) = log_in(content, subcommand, &server);
+
+            assert_eq!(status, if subcommand == "doctor" { 69 } else { 64 }, "{messages}");
+            assert!(messages.contains("WRONGPASS") && messages.contains(HINT), "{content:?}: {messages}");
+        }
+    }
+}
+
+#[test]
+fn any_other_wrong_password_gets_no_hint() {
+    let server = settings().requires_password(SECRET).start();
+
+    for subcommand in SUBCOMMANDS {
+        let (_, messages) = log_in("not hunter2", subcommand, &server);
+
+        assert!(messages.contains("WRONGPASS") && !messages.contains(HINT), "{messages}");
+    }
+}
+
+#[test]
+fn quotes_and_spaces_can_belong_to_a_password() {
+    let server = server();
+    let password = "\"hunter2\" ";
+    server.connect().cmd(&["CONFIG", "SET", "requirepass", password]).assert_ok();
+
+    assert_eq!(log_in(password, "exec -n -k k true", &server), (0, String::new()));
+}
+
+#[test]
+fn the_password_of_the_sentinels_gets_the_hint_too() {
+    let primary = server();
+    let sentinel = Server::builder(Version::first()).sentinel_of(&primary).requires_password(SECRET).start();
+    let options =
+        format!("-u redis-sentinel://{}/primary --sentinel-password-file password", sentinel.addr());
+    assert_eq!(run(SECRET, &format!("{options} list"), &primary), (0, String::new()));
+
+    for subcommand in SUBCOMMANDS {
+        let (_, messages) = run("'hunter2'", &format!("{options} {subcommand}"), &primary);
+
+        assert!(messages.contains("Sentinel") && messages.contains(HINT), "{messages}");
+    }
+}
+
+#[test]
+fn a_password_file_at_an_option_for_certificates_is_refused() {
+    let server = server();
+
+    for options in ["--cacert password", "--cert password --key-file password"] {
+        let (status, messages) =
+            run(SECRET, &format!("-u rediss://{} {options} list", server.addr()), &server);
+
+        assert!(status == 64 && messages.contains("PEM"), "{status} {messages}");
+    }
+}
+
+#[test]
+fn a_password_is_not_shown_if_the_server_quotes_it() {
+    let server =
+        settings().config("rename-command", "HELLO GREET").config("rename-command", "AUTH LOGIN").start();
+    assert!(format!("{:?}", server.connect().cmd(&["AUTH", SECRET])).contains(SECRET));
+
+    for subcommand in SUBCOMMANDS {
+        let (status, messages) = log_in(SECRET, subcommand, &server);
+
+        assert!(status != 0, "{messages}");
+        assert!(messages.contains("unknown command") || messages.contains("HELLO"), "{messages}");
+    }
+}
