@@ -27,6 +27,11 @@ set -uf
 cli=${REDISLOCK_CLI:-$(command -v redis-cli || echo valkey-cli)}
 CR=$(printf '\r')
 
+# An IPv6 address may stand in brackets.
+host=${REDISLOCK_HOST:-127.0.0.1}
+host=${host#\[}
+host=${host%\]}
+
 not_ready() {
     printf 'not ready: %s\n' "$*"
     exit 1
@@ -36,7 +41,7 @@ not_ready() {
 here() {
     # shellcheck disable=SC2086 # the options are several words
     "$cli" ${REDISLOCK_CLI_OPTIONS:-} ${REDISLOCK_USER:+--user "$REDISLOCK_USER"} \
-        -h "${REDISLOCK_HOST:-127.0.0.1}" -p "${REDISLOCK_PORT:-6379}" "$@" 2>&1
+        -h "$host" -p "${REDISLOCK_PORT:-6379}" "$@" 2>&1
 }
 
 # has FIELD:VALUE: whether a line of the last reply begins with this.

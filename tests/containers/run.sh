@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Tests the shipped scripts, the images with buildah, and the manifest in a stand-in for Kubernetes. The last two need root.
+# Tests the shipped scripts, the images with buildah, the recommended setup in network namespaces, and the manifest in a
+# stand-in for Kubernetes. The last three need root.
 # REDISLOCK_MODULE is the module to load, and REDISLOCK_SERVERS names the servers.
 #
 # run.sh [ARGUMENT...]            runs the tests and three scenes. The arguments go to pytest; -k selects among all scenes
@@ -18,7 +19,7 @@ PYTHONPATH+=:$PWD/tests/dist
 
 USUAL_SCENES="node_dies or without_its_volume or dies_in_the_promotion"
 unprivileged=(tests/containers/test_{manifest,hooks,start_wait,charts,judge}.py)
-images=(tests/containers/test_images.py)
+privileged=(tests/containers/test_{images,addresses}.py)
 
 as_root=()
 [[ $(id -u) == 0 ]] || as_root=(sudo --preserve-env env "PATH=$PATH" "PYTHONPATH=$PYTHONPATH" PYTHONDONTWRITEBYTECODE=1)
@@ -46,12 +47,12 @@ case ${1:-} in
 --release)
     shift
     export REDISLOCK_ARCHIVES=${CARGO_TARGET_DIR:-target}/dist
-    images+=(tests/containers/test_release_images.py)
+    privileged+=(tests/containers/test_release_images.py)
     ;;
 esac
 
 if ! "${as_root[@]}" unshare --mount --net --pid --fork mount -t tmpfs none /mnt 2>/dev/null; then
-    echo "containers: the images and scenes are NOT TESTED: this machine allows no mounts, as is usual in containers" >&2
+    echo "containers: the images, namespaces and scenes are NOT TESTED: this machine allows no mounts, as is usual in containers" >&2
     [[ ${CI:-} != true ]] || exit 1
     exec pytest "${unprivileged[@]}" "$@"
 fi
@@ -61,5 +62,5 @@ pytest "${unprivileged[@]}" "$@" &
 run_part "${scenes[@]}" --numprocesses 3 -k "$USUAL_SCENES" "$@"
 run_part wait $!
 
-run_part "${as_root[@]}" pytest "${images[@]}" "$@"
+run_part "${as_root[@]}" pytest "${privileged[@]}" "$@"
 exit "$result"
