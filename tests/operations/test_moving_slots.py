@@ -129,6 +129,50 @@ async def test_holders_keep_their_locks_while_a_shard_is_replaced_atomically(sit
     await new.shows(lock_replicas_online=2, lock_majority=1)
 
 
+async def test_evicted_locks_survive_overlapping_migrations_once_the_node_stops_evicting(site: Site) -> None:
+    migration = await Migration.in_new_cluster(site)
+    cluster, old, new = migration.cluster, migration.old, migration.new
+    slots = range(0, 8, 2)
+    locks = [key_in(slot, f"lock:{number}") for slot in slots for number in range(10)]
+
+    async def locks_in_keys() -> int:
+        return sum([await old.ask("EXISTS", lock) for lock in locks])
+
+    async def are_all_evicted() -> bool:
+        return await locks_in_keys() == 0
+
+    async def are_all_restored() -> bool:
+        return await locks_in_keys() == len(locks)
+
+    for lock in locks:
+        assert await Sender(cluster, lock).send("LOCK.ACQUIRE", "anna", LASTING_TTL)
+
+    # The server's own buffers are above this limit, so it stays full.
+    await old.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "500kb")
+    await until("the locks are evicted", are_all_evicted)
+
+    step = await migration.run_block("Stop evicting")
+    assert step.status == 0, step
+    await until("the locks are back in their keys", are_all_restored)
+    await old.shows(lock_majority=1)
+
+    # On Valkey, each range is a migration of its own, and they overlap. Redis runs only one at a time.
+    if migration.is_valkey:
+        new_id = await new.ask("CLUSTER", "MYID")
+        ranges = [word for slot in slots for word in ("SLOTSRANGE", slot, slot, "NODE", new_id)]
+        await old.ask("CLUSTER", "MIGRATESLOTS", *ranges)
+        assert len(await old.ask("CLUSTER", "GETSLOTMIGRATIONS")) == len(slots)
+    else:
+        await new.ask("CLUSTER", "MIGRATION", "IMPORT", *[end for slot in slots for end in (slot, slot)])
+
+    for slot in slots:
+        await migration.wait_until_moved(slot)
+
+    for lock in locks:
+        assert not await Sender(cluster, lock).send("LOCK.ACQUIRE", "rival", LASTING_TTL)
+        assert await Sender(cluster, lock).send("LOCK.RENEW", "anna", LASTING_TTL)
+
+
 async def test_a_failover_during_an_atomic_migration_gives_no_second_holder(site: Site) -> None:
     migration = await Migration.in_new_cluster(site)
     assert await migration.acquire("anna")
