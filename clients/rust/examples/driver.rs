@@ -1,4 +1,4 @@
-//! The driver of this crate for the suite of all clients. `docs/clients.md` describes its orders.
+//! The driver of this crate for the suite of all clients. `tests/clients/README.md` describes its orders.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-// Driver takes the orders of the suite in tests/clients. docs/clients.md describes them.
+// Driver takes the orders of the suite in tests/clients. Its README describes them.
 package main
 
 import (
