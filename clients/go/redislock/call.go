@@ -49,10 +49,6 @@ type call struct {
 	lane lane
 	// timeout replaces answerTime, unless it is 0.
 	timeout time.Duration
-	// countsTimeAtGate makes the timeout include the wait for a slot. A release sets it, so that its caller returns in
-	// time. Other calls don't, or the last ones of a burst would time out although the server is healthy.
-	// If the timeout ends at the gate, run goes on waiting for a slot, and then has no timer that frees it.
-	countsTimeAtGate bool
 	// mayShareConfirmation lets a request of a burst end with errWouldBlock, so that it is sent again with a mailbox.
 	mayShareConfirmation bool
 	// ttl is the argument of that name, if the command has one.
@@ -107,6 +103,19 @@ func (c *call) wait(ctx context.Context) reply {
 	}
 }
 
+// waitAtMost is wait with a limit that includes the time at the gate, which the call's own timeout does not.
+// After errNoAnswer the command goes on, and wait still returns its reply.
+func (c *call) waitAtMost(ctx context.Context, limit time.Duration) reply {
+	select {
+	case <-c.settled:
+		return c.reply
+	case <-ctx.Done():
+		return reply{err: ctx.Err()}
+	case <-time.After(limit):
+		return reply{err: errNoAnswer}
+	}
+}
+
 // run finds the server, takes a slot, and sends the command. It blocks for as long as go-redis does.
 func (c *call) run(ctx context.Context, link *link) reply {
 	// The timeout frees the slot, too. Otherwise a few connections that hang would block the lane for all others.
@@ -127,18 +136,14 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		defer time.AfterFunc(suspicionTime, func() { c.giveUpIfReplaced(ctx, link, node) }).Stop()
 	}
 
-	// A wait behind our own commands does not mean that the server is slow. So the timeout usually restarts after it.
+	// A wait behind our own commands does not mean that the server is slow. So the timeout restarts after it.
 	isGateFull := !node.gate.tryEnter(c.lane)
 	if isGateFull {
-		if !c.countsTimeAtGate {
-			overdue.Stop()
-		}
+		overdue.Stop()
 		if err := node.gate.enter(ctx, c.lane); err != nil {
 			return reply{err: err}
 		}
-		if !c.countsTimeAtGate {
-			overdue.Reset(timeout)
-		}
+		overdue.Reset(timeout)
 	}
 	c.answersBefore = node.gate.answers.Load()
 	c.gate.Store(node.gate)
