@@ -17,6 +17,7 @@ var address string
 
 // With renews the lock while the work runs, and releases it afterwards.
 func ExampleClient_With() {
+	ctx := context.Background()
 	client := redis.NewClient(&redis.Options{Addr: address})
 	defer client.Close()
 
@@ -24,15 +25,15 @@ func ExampleClient_With() {
 	defer locker.Close()
 
 	options := &redislock.Options{Wait: 5 * time.Second}
-	err := locker.With(context.Background(), "orders:42", options, func(ctx context.Context, lock *redislock.Lock) error {
+	err := locker.With(ctx, "lock:order:42", options, func(ctx context.Context, lock *redislock.Lock) error {
 		// Pass ctx to all that the work does: it ends when the lock is lost.
-		fmt.Println("shipping", lock.Key())
+		fmt.Println("shipping under", lock.Key())
 		return ctx.Err()
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	// Output: shipping orders:42
+	// Output: shipping under lock:order:42
 }
 
 // A scheduled job runs on one machine. The others skip it, but only if the server says that it is taken.
@@ -45,7 +46,7 @@ func ExampleClient_Obtain() {
 	defer locker.Close()
 
 	for _, machine := range []string{"web-1", "web-2"} {
-		lock, err := locker.Obtain(ctx, "jobs:report", time.Minute, nil)
+		lock, err := locker.Obtain(ctx, "lock:job:report", time.Minute, nil)
 		if errors.Is(err, redislock.ErrNotObtained) {
 			fmt.Println(machine, "skips the report")
 			continue
@@ -71,7 +72,7 @@ func ExampleClient_ObtainMulti() {
 	locker := redislock.New(client)
 	defer locker.Close()
 
-	accounts := []string{"account:1", "account:2"}
+	accounts := []string{"lock:account:1", "lock:account:2"}
 	lock, err := locker.ObtainMulti(ctx, accounts, time.Minute, &redislock.Options{Wait: 5 * time.Second})
 	if err != nil {
 		log.Fatal(err)
@@ -79,7 +80,7 @@ func ExampleClient_ObtainMulti() {
 	defer lock.Release(ctx)
 
 	fmt.Println(lock.Keys())
-	// Output: [account:1 account:2]
+	// Output: [lock:account:1 lock:account:2]
 }
 
 // One process takes a lock, and sends its token to a worker, which continues it.
@@ -88,7 +89,7 @@ func ExampleClient_TakeOver() {
 	client := redis.NewClient(&redis.Options{Addr: address})
 	defer client.Close()
 
-	taken, err := redislock.Obtain(ctx, client, "exports:7", time.Minute, nil)
+	taken, err := redislock.Obtain(ctx, client, "lock:export:7", time.Minute, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -96,7 +97,7 @@ func ExampleClient_TakeOver() {
 	worker := redislock.New(client)
 	defer worker.Close()
 
-	lock, err := worker.TakeOver(ctx, "exports:7", taken.Token(), time.Minute, &redislock.Options{AutoRefresh: true})
+	lock, err := worker.TakeOver(ctx, "lock:export:7", taken.Token(), time.Minute, &redislock.Options{AutoRefresh: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -115,13 +116,13 @@ func ExampleClient_Holders() {
 	locker := redislock.New(client)
 	defer locker.Close()
 
-	lock, err := locker.Obtain(ctx, "scheduler", time.Minute, &redislock.Options{Label: "scheduler 2"})
+	lock, err := locker.Obtain(ctx, "lock:scheduler", time.Minute, &redislock.Options{Label: "scheduler 2"})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer lock.Release(ctx)
 
-	holders, err := locker.Holders(ctx, "scheduler")
+	holders, err := locker.Holders(ctx, "lock:scheduler")
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -138,7 +139,7 @@ func ExampleLock_Done() {
 	client := redis.NewClient(&redis.Options{Addr: address})
 	defer client.Close()
 
-	lock, err := redislock.Obtain(ctx, client, "leader", 30*time.Second, &redislock.Options{AutoRefresh: true})
+	lock, err := redislock.Obtain(ctx, client, "lock:leader", 30*time.Second, &redislock.Options{AutoRefresh: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -164,7 +165,7 @@ func ExampleOptions_semaphore() {
 	defer client.Close()
 
 	for range 3 {
-		permit, err := redislock.Obtain(ctx, client, "printers", time.Minute, &redislock.Options{Limit: 2})
+		permit, err := redislock.Obtain(ctx, client, "lock:printers", time.Minute, &redislock.Options{Limit: 2})
 		if err == nil {
 			defer permit.Release(ctx)
 		}
@@ -189,7 +190,8 @@ func ExampleNewWithConfig() {
 	})
 	defer locker.Close()
 
-	err := locker.With(context.Background(), "orders:43", nil, func(context.Context, *redislock.Lock) error { return nil })
+	work := func(context.Context, *redislock.Lock) error { return nil }
+	err := locker.With(context.Background(), "lock:order:43", nil, work)
 	if err != nil {
 		log.Fatal(err)
 	}

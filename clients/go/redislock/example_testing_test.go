@@ -30,7 +30,7 @@ func failingWith(err error) Exclusively {
 
 // ship is the code under test.
 func ship(ctx context.Context, exclusively Exclusively) string {
-	err := exclusively(ctx, "orders:44", func(ctx context.Context, _ int64) error { return ctx.Err() })
+	err := exclusively(ctx, "lock:order:44", func(ctx context.Context, _ int64) error { return ctx.Err() })
 
 	switch {
 	case err == nil:
