@@ -4,16 +4,23 @@
 
 use std::time::Duration;
 
-use redislock_engine::Transmit;
+use redislock_engine::{Ask, Transmit};
 
 use super::Router;
 use super::connections::ConnectionId;
+use super::errors::unreachable;
 use super::message::RequestId;
+use super::request::Request;
 use crate::report::Report;
 
 impl Router {
     /// Sends a request over a pooled connection, or lets it wait for one.
     pub(super) fn send_blocking(&mut self, id: RequestId, server: usize) {
+        // The coordinator retries it. That succeeds once the renewal is answered, or has been reported as a stray.
+        if self.could_overtake_shorter_renewal(id, server) {
+            return self.finish(id, Err(unreachable("has not answered a renewal with a shorter TTL")));
+        }
+
         let request = &mut self.requests[id];
         let peer = &self.servers[server].peer;
 
@@ -35,6 +42,26 @@ impl Router {
         if request.is_wait() {
             self.servers.refresh_slots_soon(server, &mut self.cx);
         }
+    }
+
+    /// Returns whether this request waits for replicas, and its lock has an unanswered renewal with a shorter TTL.
+    ///
+    /// Suppose that a renewal for 20 seconds is delayed on the shared connection, and a nested hold for 600 passes it. The
+    /// holder would rely on 600 seconds, but the renewal would then end the lease after 20.
+    fn could_overtake_shorter_renewal(&self, id: RequestId, server: usize) -> bool {
+        let request = &self.requests[id];
+        // A wait for the lock extends nothing that the holder relies on. Only the request that confirms its grant does.
+        if request.is_wait() {
+            return false;
+        }
+
+        let shared = self.servers[server].shared.id().and_then(|shared| self.cx.connections.get(shared));
+        let overdue = shared.into_iter().flat_map(|connection| connection.overdue_renewals.values());
+        let pending = self.requests.of_lock(id.group, request.node).filter_map(Request::transmit);
+
+        let mut unanswered = overdue.filter(|renewal| renewal.group() == id.group).chain(pending);
+        unanswered
+            .any(|other| matches!(other.question().ask, Ask::Renew { ttl, .. } if ttl < request.terms.ttl))
     }
 
     /// Holds a request back until a connection is free, for at most one node timeout. Without that limit it could
