@@ -91,9 +91,9 @@ impl Locker {
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
     /// # let locker = doc::patient(&url).build()?;
-    /// let guard = locker.lock("leader").label("10.0.0.7:8080").acquire().await?;
+    /// let guard = locker.lock("lock:leader").label("10.0.0.7:8080").acquire().await?;
     ///
-    /// let holders = locker.holders("leader").await?;
+    /// let holders = locker.holders("lock:leader").await?;
     /// assert_eq!(holders[0].label, "10.0.0.7:8080");
     /// assert_eq!(holders[0].process, Some(std::process::id()));
     /// # guard.release().await?;
@@ -179,9 +179,9 @@ impl Locker {
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
     /// # let locker = doc::patient(&url).build()?;
-    /// let guard = locker.lock("orders:1").acquire().await?;
-    /// let (_, keys) = locker.list("orders:*").await.remove(0);
-    /// assert_eq!(keys, Ok(vec![b"orders:1".to_vec()]));
+    /// let guard = locker.lock("lock:order:1").acquire().await?;
+    /// let (_, keys) = locker.list("lock:order:*").await.remove(0);
+    /// assert_eq!(keys, Ok(vec![b"lock:order:1".to_vec()]));
     /// # guard.release().await?;
     /// # Ok(()) });
     /// ```
