@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Redislock\Tests;
 
+use Redislock\ConnectionError;
 use Redislock\Locks;
 use Redislock\ServerError;
 use Redislock\Symfony\Store;
@@ -76,6 +77,35 @@ final class LostLeaseTest extends ServerTestCase
         $this->assertTrue($lock->downgrade());
 
         $this->assertThrows(ServerError::class, 'release the lock first', $lock->upgrade(...));
+    }
+
+    public function testASessionIsLostWhenTheClientClosesItsConnection(): void
+    {
+        $lock = (new Locks(self::connect(...), retryFor: 1))->lock('k', 600, session: true);
+        $this->assertTrue($lock->acquire());
+        $this->assertGreaterThan(0, $lock->timeLeft());
+
+        $this->server->rawCommand('CLIENT', 'PAUSE', 60_000, 'WRITE');
+        try {
+            $this->assertThrows(ConnectionError::class, '', fn () => $lock->guarded('INCR', 'count'));
+        } finally {
+            $this->server->rawCommand('CLIENT', 'UNPAUSE');
+        }
+
+        // Unlike isHeld(), this does not ask the server.
+        $this->assertSame(0.0, $lock->timeLeft());
+    }
+
+    public function testAReleaseReportsThatTheConnectionOfItsSessionHadEnded(): void
+    {
+        $lock = $this->locks->lock('k', 600, session: true);
+        $this->assertTrue($lock->acquire());
+        $this->assertTrue($lock->release());
+
+        $this->assertTrue($lock->acquire());
+        $this->killConnections();
+
+        $this->assertFalse($lock->release());
     }
 
     public function testAFailedRefreshLeavesSymfonysLockItsOldLifetime(): void

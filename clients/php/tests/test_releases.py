@@ -1,53 +1,11 @@
 """Releases that fail or get no reply. The package keeps them, and sends them with the next call or at shutdown."""
 
+import time
 from contextlib import ExitStack
 
 import pytest
-from support import Worker
+from application import Application
 from versions import with_each_library
-
-from kit.proxy import Proxy
-from kit.server import Server
-
-
-class Application:
-    """A worker whose `$locks` go through a proxy. It notes how each lease has ended."""
-
-    def __init__(self, stack: ExitStack, php: str, library: str = "predis", retry_for: float = 0) -> None:
-        self.server = stack.enter_context(Server())
-        self.proxy = stack.enter_context(Proxy(self.server.port))
-        self.worker = Worker(stack, php)
-        self._events = self.server.folder / "events"
-
-        self.worker.run(rf"""
-            ini_set('error_log', '{self.server.folder}/warnings');
-            $connect = fn () => Redislock\Tests\Clients::connect('{library}', [{self.proxy.port}]);
-            $events = '{self._events}';
-            $onEvent = fn ($outcome, $key) => file_put_contents($events, "$key $outcome->value\n", FILE_APPEND);
-            $locks = new Redislock\Locks($connect, {retry_for}, $onEvent)
-        """)
-
-    def take(self, *keys: str, ttl: float = 600) -> None:
-        """Each lock is then in the variable that has the name of its key."""
-        for key in keys:
-            assert self.worker.run(f"${key} = $locks->lock('{key}', {ttl}); return ${key}->acquire()")
-
-    def fail_to_release(self, *keys: str) -> None:
-        """The server refuses these releases, so they certainly have not run."""
-        self.server.call("CONFIG", "SET", "min-replicas-to-write", 1)
-
-        for key in keys:
-            self.worker.send(f"${key}->release()")
-            assert "NOREPLICAS" in self.worker.answer()["error"]
-
-        self.server.call("CONFIG", "SET", "min-replicas-to-write", 0)
-
-    def exit(self) -> None:
-        self.worker.send("exit")
-        assert self.worker.process.wait(60) == 0
-
-    def endings(self) -> list[str]:
-        return [line for line in self._events.read_text().splitlines() if not line.endswith("granted")]
 
 
 @with_each_library
@@ -134,3 +92,50 @@ def test_an_outage_at_shutdown_costs_one_attempt(stack: ExitStack, php: str) -> 
 
     assert app.proxy.rejections == 99
     assert app.endings() == ["first lost", "second lost"]
+
+
+def test_a_kept_release_that_fails_again_is_sent_at_shutdown(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+    app.take("first", "second")
+    app.fail_to_release("first", "second")
+
+    app.proxy.answers[b"second"] = ["{err = 'LOADING not now'}"]
+    app.worker.run("$locks->holders('any')")
+    assert app.server.call("KEYS", "*") == ["second"]
+
+    app.exit()
+    assert app.server.call("KEYS", "*") == []
+
+
+def test_a_kept_release_that_can_never_succeed_blocks_no_other(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+    app.take("denied", "allowed")
+    app.fail_to_release("denied", "allowed")
+
+    app.server.call("ACL", "SETUSER", "default", "resetkeys", "~allowed")
+
+    assert app.worker.run("return $locks->holders('allowed')") == []
+    assert app.endings() == ["denied lost", "allowed released"]
+
+
+def test_a_kept_release_is_dropped_after_its_ttl(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+    app.take("kept", ttl=1)
+    app.fail_to_release("kept")
+    sent = app.releases_sent()
+
+    time.sleep(1.1)
+    app.worker.run("$locks->holders('any')")
+
+    assert app.releases_sent() == sent
+    assert app.endings() == ["kept expired"]
+
+
+def test_a_call_of_a_session_sends_the_kept_releases_of_other_locks(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+    assert app.worker.run("$session = $locks->lock('session', 600, session: true); return $session->acquire()")
+    app.take("kept")
+    app.fail_to_release("kept")
+
+    assert app.worker.run("return $session->renew()")
+    assert app.server.call("KEYS", "*") == ["session"]

@@ -1,0 +1,84 @@
+"""A request that ends early must leave neither a place in the queue nor a grant behind."""
+
+import signal
+from contextlib import ExitStack
+
+from application import Application
+from versions import with_each_library
+
+from kit.waiting import until
+
+
+@with_each_library
+def test_a_cancelled_wait_leaves_the_queue_before_the_next_call(stack: ExitStack, php: str, library: str) -> None:
+    app = Application(stack, php, library)
+    app.server.call("LOCK.ACQUIRE", "k", "rival", 600_000)
+    app.take("other")
+
+    app.worker.send("""
+        pcntl_async_signals(true);
+        pcntl_signal(SIGTERM, fn () => throw new Exception('cancelled'));
+        $locks->lock('k')->acquire(INF)
+    """)
+    until(lambda: app.proxy.count(b"LOCK.NEXT") > 2, "it reads its mailbox")
+    app.worker.process.terminate()
+
+    assert "cancelled" in app.worker.answer()["error"]
+    assert not app.server.call("LOCK.WAITERS", "k")
+    assert app.worker.run("return $other->renew()")
+
+
+def test_an_unread_grant_is_released_with_the_next_call(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+
+    app.proxy.lose_reply_to = b"LOCK.REENTER"
+    app.worker.send("$locks->lock('k')->acquire(0)")
+    assert app.worker.answer()["transient"]
+    assert app.releases_sent() == 0, "the caller must not wait for a second timeout"
+
+    assert app.worker.run("return $locks->holders('k')") == []
+    assert app.releases_sent() == 1
+
+
+def test_a_wait_gives_up_a_mailbox_that_has_failed(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+    app.server.call("LOCK.ACQUIRE", "k", "rival", 600_000)
+
+    app.proxy.answers[b"VIA"] = ["{err = 'NOMAILBOX it has expired'}"]
+    app.worker.send("return $locks->lock('k')->acquire(60)")
+    until(lambda: app.server.call("LOCK.WAITERS", "k"))
+
+    assert app.mailboxes_created() == 2
+
+
+def test_the_owner_of_an_unanswered_binding_is_released(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+
+    app.proxy.lose_reply_to = b"SESSION"
+
+    assert app.worker.run("$lock = $locks->lock('k', 600, session: true); return $lock->acquire(60)")
+    assert app.releases_sent() > 0
+    assert app.worker.run("return $lock->isHeld()")
+
+
+@with_each_library
+def test_a_wait_in_a_signal_handler_does_not_swallow_the_outer_grant(stack: ExitStack, php: str, library: str) -> None:
+    app = Application(stack, php, library)
+    for key in ("outer", "inner"):
+        app.server.call("LOCK.ACQUIRE", key, "rival", 600_000)
+
+    app.worker.send("""
+        pcntl_async_signals(true);
+        pcntl_signal(SIGALRM, fn () => $locks->lock('inner', 600)->acquire(60));
+        return $locks->lock('outer', 600)->acquire(60)
+    """)
+    until(lambda: app.server.call("LOCK.WAITERS", "outer"))
+    app.worker.process.send_signal(signal.SIGALRM)
+    until(lambda: app.server.call("LOCK.WAITERS", "inner"))
+
+    # Both waits use one mailbox, so the handler reads the outcome of the outer one, too.
+    for key in ("outer", "inner"):
+        app.server.call("LOCK.RELEASE", key, "rival")
+
+    assert app.worker.value()
+    assert app.server.call("EXISTS", "outer", "inner") == 2
