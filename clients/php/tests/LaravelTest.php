@@ -14,7 +14,7 @@ use Illuminate\Support\Facades\Queue;
 use Redislock\ConnectionError;
 use Redislock\ServerError;
 
-final class LaravelTest extends ServerTestCase
+final class LaravelTest extends LaravelTestCase
 {
     public function testOneOwnerGetsTheLockOnceAndReleasesItAnywhere(): void
     {
@@ -270,31 +270,5 @@ final class LaravelTest extends ServerTestCase
         });
 
         $this->assertEquals(['reenter' => 1, 'renew' => 1, 'info' => 1, 'release' => 1], $commands);
-    }
-
-    /** As tenancy packages do. */
-    private function setPrefix(string $prefix): void
-    {
-        $client = app('redis')->connection()->client();
-
-        $client instanceof \Redis
-            ? $client->setOption(\Redis::OPT_PREFIX, $prefix)
-            : $client->getOptions()->prefix->setPrefix($prefix);
-    }
-
-    /**
-     * @param array<string, mixed> $store
-     * @param array<string, mixed> $connection
-     */
-    private function boot(array $store = [], array $connection = []): void
-    {
-        $connection += ['host' => '127.0.0.1', 'port' => getenv('PORT')];
-
-        LaravelApp::boot([
-            'client' => getenv('LIBRARY'),
-            'options' => ['prefix' => 'app:'],
-            'default' => $connection,
-            'cache' => ['database' => 1] + $connection,
-        ], $store);
     }
 }
