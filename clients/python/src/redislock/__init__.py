@@ -1,6 +1,6 @@
 """Locks of Redis and Valkey servers that load the redislock module, in place of redis-py's own `Lock`.
 
->>> with client.lock("orders:42", timeout=10, lock_class=redislock.Lock):
+>>> with client.lock("lock:order:42", timeout=10, lock_class=redislock.Lock):
 ...     pass
 
 `redislock.asyncio` has the same for asyncio.
