@@ -49,6 +49,16 @@ class RedissonTest extends ShopFixture {
     }
 
     @Test
+    void thePrivateConnectionFactoryEndsWithTheApplication() throws Exception {
+        // A factory of Jedis keeps a connection of its own until it is closed.
+        try (var context = run(WITH_REDISSON, "spring.data.redis.client-type=jedis")) {
+            context.getBean(Locks.class).ping();
+        }
+
+        until(() -> server.says("INFO clients", "connected_clients:1\r"));
+    }
+
+    @Test
     void withoutALibraryOnlyAUserOfLocksFails() {
         var loader = new FilteredClassLoader("io.lettuce", "redis.clients");
         var application = idle().resourceLoader(new DefaultResourceLoader(loader));

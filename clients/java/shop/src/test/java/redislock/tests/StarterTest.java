@@ -99,6 +99,22 @@ class StarterTest extends ShopFixture {
     }
 
     @Test
+    void closesTheClientThatARestartOfTheFactoryHasReplaced() throws Exception {
+        // Each client of Jedis keeps a connection of its own until it is closed.
+        try (var context = run("spring.data.redis.client-type=jedis")) {
+            Locks locks = context.getBean(Locks.class);
+            locks.ping();
+
+            var factory = (Lifecycle) context.getBean(RedisConnectionFactory.class);
+            factory.stop();
+            factory.start();
+            locks.ping();
+        }
+
+        until(() -> server.says("INFO clients", "connected_clients:1\r"));
+    }
+
+    @Test
     void findsThePrimaryInAStaticListOfServers() throws Exception {
         try (var replica = new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port)) {
             // Spring Boot 4 makes this configuration from spring.data.redis.masterreplica.nodes.

@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
@@ -8,9 +9,11 @@ import static redislock.tests.Support.until;
 
 import io.lettuce.core.RedisClient;
 import java.time.Duration;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -47,6 +50,78 @@ class ShutdownTest extends Fixture {
         lease.close();
         assertFalse(server.has("k"));
         until(() -> !server.says("CLIENT LIST", "cmd=lock."));
+    }
+
+    @Test
+    void releasesThatOverlapAfterTheCloseAllArrive() throws Exception {
+        var proxy = keep(new Proxy(server));
+        Locks closed = connect(proxy.url());
+        Lease first = closed.acquire("first");
+        Lease second = closed.acquire("second");
+        closed.close();
+
+        // Both releases share a temporary connection, and the first one ends while the second still needs it.
+        proxy.delay = 100;
+        var release = first.closeAsync();
+        until(() -> proxy.countRequests("LOCK.RELEASE") > 0);
+        second.close();
+        release.get();
+
+        assertEquals(0L, server.call("DBSIZE"));
+    }
+
+    @Test
+    void closingEndsTheConnectionsToSentinels() throws Exception {
+        var sentinel = keep(new Server("sentinel monitor main 127.0.0.1 " + server.port + " 1"));
+        AutoCloseable client = keep(library.sentinelClient("main", sentinel.port));
+        Locks watched = Locks.of(client, Support.LONG);
+        watched.acquire("k");
+        until(() -> sentinel.says("CLIENT LIST", "cmd=subscribe"));
+
+        watched.close();
+        if (library == Library.JEDIS) {
+            // This client has a subscription of its own.
+            client.close();
+        }
+
+        until(() -> sentinel.says("INFO clients", "connected_clients:1\r"));
+    }
+
+    @Test
+    void replacingTheClientEndsTheConnectionsToItsSentinels() throws Exception {
+        var sentinel = keep(new Server("sentinel monitor main 127.0.0.1 " + server.port + " 1"));
+        var current = new AtomicReference<>(keep(library.sentinelClient("main", sentinel.port)));
+        Supplier<AutoCloseable> clients = current::get;
+        Lease lease = keep(Locks.of(clients, Support.LONG)).acquire("k");
+        until(() -> sentinel.says("CLIENT LIST", "cmd=subscribe"));
+
+        current.getAndSet(keep(client())).close();
+        lease.renew();
+
+        until(() -> sentinel.says("INFO clients", "connected_clients:1\r"));
+    }
+
+    @Test
+    void aReleaseAfterTheCloseLeavesNoThreadsOfLettuce() throws Exception {
+        Set<String> before = poolsOfLettuce();
+        AutoCloseable client = client();
+        Lease lease = keep(Locks.of(client, Support.LONG)).acquire("k");
+
+        // The threads of the client end with it, so the release needs new ones.
+        client.close();
+        lease.close();
+
+        assertFalse(server.has("k"));
+        until(() -> before.containsAll(poolsOfLettuce()));
+    }
+
+    /** The name of a thread is that of its pool, and a number. */
+    private static Set<String> poolsOfLettuce() {
+        return Thread.getAllStackTraces().keySet().stream()
+                .map(Thread::getName)
+                .filter(name -> name.startsWith("lettuce-"))
+                .map(name -> name.substring(0, name.lastIndexOf('-')))
+                .collect(Collectors.toSet());
     }
 
     @Test
