@@ -2,19 +2,24 @@ package redislock.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.elsewhere;
+import static redislock.tests.Support.until;
 
 import com.baomidou.lock.LockInfo;
 import com.baomidou.lock.LockTemplate;
 import com.baomidou.lock.annotation.Lock4j;
 import com.baomidou.lock.exception.LockFailureException;
+import java.time.Duration;
 import java.util.Collections;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 import org.springframework.context.support.GenericApplicationContext;
+import shop.LeaseExecutor;
 
 /** Locks of lock4j that outlive the call that took them. */
 class Lock4jTest extends ShopFixture {
@@ -81,6 +86,35 @@ class Lock4jTest extends ShopFixture {
                 assertTrue(elsewhere(() -> template.releaseLock(lock)));
                 assertFalse(server.has("k"));
             }
+        }
+    }
+
+    @Test
+    void onlyALockWithoutExpireIsRenewed() throws Exception {
+        try (var context = run("redislock.ttl=4s", "lock4j.expire=1000")) {
+            LockTemplate template = context.getBean(LockTemplate.class);
+            LockInfo renewed = template.lock("renewed", -1, 60_000);
+            LockInfo fixed = template.lock("fixed", 4000, 60_000);
+            template.lock("long", 600_000, 60_000);
+
+            until(() -> !server.has("fixed"));
+
+            server.assertTtl("long", Duration.ofMinutes(10));
+            assertFalse(template.releaseLock(fixed));
+            assertTrue(template.releaseLock(renewed));
+        }
+    }
+
+    @Test
+    void anInterruptedThreadGetsNoLockAndStaysInterrupted() {
+        try (var context = run()) {
+            LeaseExecutor executor = context.getBean(LeaseExecutor.class);
+
+            Thread.currentThread().interrupt();
+            assertNull(executor.acquire("k", "value", 600_000, 60_000));
+            assertTrue(Thread.interrupted());
+
+            assertNotNull(executor.acquire("k", "value", 600_000, 60_000));
         }
     }
 }
