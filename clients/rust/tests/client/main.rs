@@ -1,5 +1,8 @@
 //! The client on real servers.
 
+#[cfg(feature = "blocking")]
+mod blocking;
+mod cleanup;
 mod contenders;
 mod crowds;
 mod holding;

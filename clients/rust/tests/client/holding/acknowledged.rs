@@ -68,13 +68,14 @@ async fn a_nested_hold_does_not_count_a_node_at_which_a_shorter_renewal_is_pendi
     let late_renewal = link.caught.recv_timeout(SOON).unwrap();
     outer.renew_for(LONG).await.unwrap();
 
-    servers[2].kill9();
+    // Now the majority needs the first node.
+    servers[2].connect().run("ACL SETUSER default -lock.reenter").assert_ok();
     let error = outer.reenter().await.unwrap_err();
     assert!(matches!(error, Error::NoQuorum { .. }), "{error}");
     assert!(error.to_string().contains("has not answered a renewal"), "{error}");
 
     late_renewal.deliver_and_close();
-    let _inner = request.acquire_within(3 * SOON).await.unwrap();
+    let _inner = request.acquire_within(SOON).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
