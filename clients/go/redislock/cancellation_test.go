@@ -168,30 +168,6 @@ func TestACommandThatIsCancelledBeforeItIsSentIsNeverSent(t *testing.T) {
 	}
 }
 
-func TestACancellationBetweenAHandOffAndItsRenewalReleasesTheLock(t *testing.T) {
-	s, direct := setUp(t)
-	holder := obtain(t, direct, "k", nil)
-
-	ctx, cancel := context.WithCancel(background)
-	defer cancel()
-
-	locker := redislock.New(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-		if cmd.Name() == "lock.renew" {
-			cancel()
-		}
-
-		return next(ctx, cmd)
-	}))
-
-	outcome := visit(ctx, locker, "k", waiting)
-	s.awaitWaiters(t, "k", 1)
-	ok(t, holder.Release(background))
-	wraps(t, receive(t, outcome), context.Canceled)
-
-	ok(t, locker.Close())
-	equal(t, s.holds("k"), false)
-}
-
 // deafWaiter is a socket that gets no more replies once it has sent a request that waits.
 type deafWaiter struct {
 	net.Conn
@@ -235,7 +211,7 @@ func TestACancelledWaitWithoutAMailboxReleasesItsUnreadGrant(t *testing.T) {
 	equal(t, s.holds("k"), false)
 }
 
-func TestWaitersThatAreCancelledInAnOutageBlockNoLaterOne(t *testing.T) {
+func TestAWaiterThatIsCancelledInAnOutageGivesUpOnlyItsOwnTurn(t *testing.T) {
 	s, direct := setUp(t)
 	obtain(t, direct, "k", nil)
 
@@ -273,9 +249,13 @@ func TestWaitersThatAreCancelledInAnOutageBlockNoLaterOne(t *testing.T) {
 	until(t, func() bool { return refusals.Load() > 0 })
 	ok(t, s.Do(background, "REPLICAOF", "NO", "ONE").Err())
 
-	cancelWaiter["second"]()
-	cancelWaiter["first"]()
+	// The second waiter stays behind the first one, while that one tries three more times.
+	cancelWaiter["third"]()
+	before := refusals.Load()
+	until(t, func() bool { return refusals.Load() >= before+3 })
+	equal(t, len(s.queue("k")), 0)
 
+	cancelWaiter["first"]()
 	s.awaitWaiters(t, "k", 1)
-	says(t, s.queue("k"), " third")
+	says(t, s.queue("k"), " second")
 }

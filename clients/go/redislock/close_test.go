@@ -176,3 +176,58 @@ func TestDoneIsClosedByAReleaseAndByALoss(t *testing.T) {
 	equal(t, lost.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
 	receive(t, lost.Done())
 }
+
+func TestCloseWaitsForAReleaseThatIsOnItsWay(t *testing.T) {
+	s, _ := setUp(t)
+
+	sending := make(chan struct{}, 1)
+	locker := redislock.New(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if cmd.Name() == "lock.release" {
+			sending <- struct{}{}
+			time.Sleep(300 * time.Millisecond)
+		}
+
+		return next(ctx, cmd)
+	}))
+	lock := obtain(t, locker, "k", nil)
+
+	outcome := make(chan error, 1)
+	go func() { outcome <- lock.Release(background) }()
+	receive(t, sending)
+
+	ok(t, locker.Close())
+	equal(t, s.holds("k"), false)
+	ok(t, receive(t, outcome))
+}
+
+func TestCloseWaitsForTheLastEvent(t *testing.T) {
+	s, _ := setUp(t)
+
+	// Close waits only for a second, which a stall of the machine can use up, but not each time.
+	until(t, func() bool {
+		var events atomic.Int64
+		locker := redislock.NewWithConfig(s, redislock.Config{OnEvent: func(redislock.Event) {
+			time.Sleep(200 * time.Millisecond)
+			events.Add(1)
+		}})
+
+		ok(t, receive(t, visit(background, locker, "k", nil)))
+		ok(t, locker.Close())
+
+		return events.Load() == 2
+	})
+}
+
+func TestCloseRefusesATakeOverAndStopsNoRenewal(t *testing.T) {
+	s, locker := setUp(t)
+	lock, err := locker.Obtain(background, "k", 9*time.Second, &redislock.Options{AutoRefresh: true})
+	ok(t, err)
+	token := obtain(t, locker, "other", nil).Token()
+
+	ok(t, locker.Close())
+	equal(t, errorOf(locker.TakeOver(background, "other", token, time.Hour, nil)), redislock.ErrClosed)
+
+	until(t, func() bool { return s.calls("lock.renew") > 0 })
+	ok(t, lock.Release(background))
+	ok(t, errorOf(redislock.New(s).TakeOver(background, "other", token, time.Hour, nil)))
+}
