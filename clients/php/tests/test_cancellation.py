@@ -76,9 +76,11 @@ def test_a_wait_in_a_signal_handler_does_not_swallow_the_outer_grant(stack: Exit
     app.worker.process.send_signal(signal.SIGALRM)
     until(lambda: app.server.call("LOCK.WAITERS", "inner"))
 
-    # Both waits use one mailbox, so the handler reads the outcome of the outer one, too.
-    for key in ("outer", "inner"):
-        app.server.call("LOCK.RELEASE", key, "rival")
+    # Both waits use one mailbox, so the handler reads the outcome of the outer one, and acknowledges it.
+    app.server.call("LOCK.RELEASE", "outer", "rival")
+    reads = app.proxy.count(b"LOCK.NEXT")
+    until(lambda: app.proxy.count(b"LOCK.NEXT") > reads + 1)
+    app.server.call("LOCK.RELEASE", "inner", "rival")
 
     assert app.worker.value()
     assert app.server.call("EXISTS", "outer", "inner") == 2
