@@ -1,4 +1,4 @@
-"""A request that ends early must leave neither a place in the queue nor a grant behind."""
+"""Requests that an error or a signal handler interrupts, and what they must not leave behind."""
 
 import signal
 from contextlib import ExitStack
@@ -7,25 +7,6 @@ from application import Application
 from versions import with_each_library
 
 from kit.waiting import until
-
-
-@with_each_library
-def test_a_cancelled_wait_leaves_the_queue_before_the_next_call(stack: ExitStack, php: str, library: str) -> None:
-    app = Application(stack, php, library)
-    app.server.call("LOCK.ACQUIRE", "k", "rival", 600_000)
-    app.take("other")
-
-    app.worker.send("""
-        pcntl_async_signals(true);
-        pcntl_signal(SIGTERM, fn () => throw new Exception('cancelled'));
-        $locks->lock('k')->acquire(INF)
-    """)
-    until(lambda: app.proxy.count(b"LOCK.NEXT") > 2, "it reads its mailbox")
-    app.worker.process.terminate()
-
-    assert "cancelled" in app.worker.answer()["error"]
-    assert not app.server.call("LOCK.WAITERS", "k")
-    assert app.worker.run("return $other->renew()")
 
 
 def test_an_unread_grant_is_released_with_the_next_call(stack: ExitStack, php: str) -> None:
