@@ -88,6 +88,18 @@ for (const [name, installClock] of Object.entries(CLOCKS)) {
   });
 }
 
+test("the signal of a released lock does not abort when its lease would have expired", async (t) => {
+  const clock = fake(t, "Date");
+  const { locks } = setUp();
+  const released = await locks.acquire("released", { renew: false });
+  const kept = await locks.acquire("kept", { renew: false });
+
+  await released.release();
+  clock.tick(HOUR);
+
+  assert.deepEqual([released.signal.aborted, kept.signal.aborted], [false, true]);
+});
+
 test("setSystemTime ends only the fixed leases of a MemoryClient", async (t) => {
   const clock = fake(t, "Date");
   const { locks } = setUp();

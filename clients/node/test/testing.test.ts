@@ -97,6 +97,19 @@ describe("a double and a server agree", { concurrency: true }, () => {
       assert.deepEqual([await locks.holders(k), events], [[], ["granted", "released"]]);
     });
 
+    test(`${open.name}: a cancelled writer lets in the reader behind it`, async (t) => {
+      const { locks, untilQueued, k } = await setUp(t);
+      await locks.acquire(k, { shared: true });
+      const patience = new AbortController();
+      const writer = locks.acquire(k, { signal: patience.signal });
+      await untilQueued(k);
+      const reader = locks.acquire(k, { shared: true });
+
+      patience.abort(new Error("enough"));
+
+      await Promise.all([assert.rejects(writer, /enough/), reader]);
+    });
+
     test(`${open.name}: a lock is handed over, and then lost`, async (t) => {
       const { locks, events, lose, k } = await setUp(t);
       const first = await locks.acquire(k);
