@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 import redis
-from conftest import Front
+from conftest import Front, one_of_each, own_clients
 from servers import Server
 
 import redislock
@@ -262,6 +262,113 @@ def test_the_scripts_can_be_replaced(front, server, make, kind):
     for call in (lock.reacquire, lock.release):
         with pytest.raises(front.errors.exceptions.LockNotOwnedError):
             front.do(call())
+
+
+@one_of_each
+def test_a_release_clears_the_token(front, make, kind):
+    lock = front.enter(make(kind, timeout=100))
+
+    front.leave(lock)
+
+    assert lock.local.token is None
+
+
+@one_of_each
+def test_acquire_waits_if_told_to_although_the_lock_does_not_block(front, server, make):
+    server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    lock = make(timeout=100, blocking=False)
+
+    waiter = front.start(lambda: lock.acquire(blocking=True))
+    front.until(lambda: server.waiters("orders:42") or waiter.done())
+    server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+
+    assert front.result(waiter)
+
+
+def polling(kind, tries):
+    """A subclass with its own `do_acquire`, which notes the token of each try."""
+
+    class Polling(kind):
+        def do_acquire(self, token):
+            tries.append(token)
+            return super().do_acquire(token)
+
+    return Polling
+
+
+@one_of_each
+def test_an_overridden_do_acquire_is_polled_with_the_token_until_the_time_is_over(front, server, make, kind):
+    holder = front.enter(make(kind, timeout=100))
+    tries = []
+    lock = make(polling(kind, tries), timeout=100, sleep=0.01)
+
+    assert front.result(front.start(lambda: lock.acquire(blocking_timeout=0.05))) is False
+
+    tries.clear()
+    waiter = front.start(lambda: lock.acquire(token="job-7"))
+    front.until(lambda: len(tries) > 1 or waiter.done())
+    front.leave(holder)
+
+    assert front.result(waiter)
+    assert set(tries) == {b"job-7"}
+
+
+@pytest.mark.parametrize("front", [redis.Redis], indirect=True)
+def test_the_first_argument_of_acquire_is_the_pause_between_tries(front, make, kind):
+    holder = front.enter(make(kind, timeout=100))
+    tries = []
+    lock = make(polling(kind, tries), timeout=100, sleep=600)
+
+    waiter = front.start(lambda: lock.acquire(0.01))
+    front.until(lambda: len(tries) > 1)
+    front.leave(holder)
+
+    assert front.result(waiter)
+
+
+@own_clients
+def test_the_packages_clients_pass_each_argument_to_the_lock(front, one_server):
+    arguments = {
+        "timeout": 60,
+        "sleep": 0.5,
+        "blocking": False,
+        "blocking_timeout": 7,
+        "thread_local": False,
+        "raise_on_release_error": False,
+    }
+
+    lock = front.client(one_server.port).lock("orders:42", **arguments)
+
+    assert {name: getattr(lock, name) for name in arguments} == arguments
+
+
+@one_of_each
+@pytest.mark.parametrize(("replace_ttl", "ttl"), [(False, 1_200_000), (True, 200_000)])
+def test_a_replaced_extend_script_is_told_whether_to_replace_the_ttl(front, server, make, kind, replace_ttl, ttl):
+    class Commented(kind):
+        lua_extend = None
+        LUA_EXTEND_SCRIPT = "-- The program's own copy\n" + kind.LUA_EXTEND_SCRIPT
+
+    lock = front.enter(make(Commented, timeout=1000))
+
+    assert front.do(lock.extend(200, replace_ttl=replace_ttl))
+
+    assert ttl - 60_000 < server.admin.pttl("orders:42") <= ttl
+
+
+@one_of_each
+@pytest.mark.parametrize("command", ["DEL", "UNLINK"])
+def test_a_replaced_release_script_deletes_further_keys_and_only_its_own_lease(front, server, command):
+    server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "other reader", 600_000, "SHARED")
+    server.admin.set("progress", "half")
+    client = front.client(server.port)
+    lock = front.enter(redislock.Lock(client, "orders:42", timeout=100, shared=True))
+    lock.lua_release = client.register_script(f"return redis.call('{command}', KEYS[1], 'progress')")
+
+    front.leave(lock)
+
+    assert [holder["owner"] for holder in server.holders("orders:42")] == ["other reader"]
+    assert not server.admin.exists("progress")
 
 
 @pytest.mark.parametrize("timeout", [1e-9, 0.001, 0.002])

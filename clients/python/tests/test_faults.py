@@ -102,6 +102,17 @@ def test_a_block_ends_while_the_server_is_away(front, proxy, one_server, lock, c
     front.until(lambda: not one_server.holders("orders:42"))
 
 
+@one_of_each
+def test_without_raise_on_release_error_a_lost_block_ends_quietly_while_the_server_is_away(front, proxy, lock):
+    lock.raise_on_release_error = False
+    front.do(lock.extend(0.05, replace_ttl=True))
+    front.until(lambda: lock.lost)
+    proxy.silent = True
+    proxy.cut()
+
+    assert not front.leave(lock)
+
+
 def test_a_free_lock_needs_no_private_connection(front, proxy, one_server):
     lock = front.lock(proxy.port, timeout=600)
     for _ in range(40):

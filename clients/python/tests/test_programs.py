@@ -92,6 +92,19 @@ def test_a_lock_decorates_a_function(front, one_server):
             lock(function)
 
 
+@one_of_each
+def test_a_decorated_function_gets_its_keyword_arguments(front, one_server):
+    def ship(order, express=False):
+        return order, express
+
+    async def ship_in_a_task(order, express=False):
+        return order, express
+
+    locked = front.lock(one_server.port, timeout=60)(ship_in_a_task if front.is_async else ship)
+
+    assert front.do(locked(42, express=True)) == (42, True)
+
+
 def test_a_subclass_has_its_own_arguments_and_a_lock_can_be_copied(front, one_server):
     client = front.client(one_server.port)
 
