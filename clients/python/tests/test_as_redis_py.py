@@ -285,6 +285,17 @@ def test_acquire_waits_if_told_to_although_the_lock_does_not_block(front, server
     assert front.result(waiter)
 
 
+@one_of_each
+def test_the_blocking_timeout_of_acquire_overrides_that_of_the_lock(front, make, kind):
+    holder = front.enter(make(kind, timeout=600))
+    lock = make(kind, timeout=600, blocking_timeout=600)
+
+    assert front.result(front.start(lambda: lock.acquire(blocking_timeout=0.05))) is False
+
+    front.leave(holder)
+    assert front.do(lock.acquire(blocking_timeout=60))
+
+
 def polling(kind, tries):
     """A subclass with its own `do_acquire`, which notes the token of each try."""
 

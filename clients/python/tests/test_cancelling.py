@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 import redis.asyncio
 from conftest import Front
+from kit.paths import VERSIONS
 from kit.proxy import Proxy
 from servers import Server
 
@@ -106,6 +107,24 @@ def test_a_second_cancellation_does_not_stop_the_cleanup(front: Front, one_serve
         cancel(front, leaving)
 
     front.until(lambda: one_server.waiters(KEY) == 1)
+
+
+def test_a_waiter_that_is_cancelled_while_it_queues_again_lets_the_next_one_ask(front: Front):
+    with Server(VERSIONS[0]) as server:
+        server.admin.execute_command("LOCK.ACQUIRE", KEY, "rival", 600_000)
+        client = front.adopt(SlowClient(port=server.port))
+        first = start_waiter(front, server, client)
+        start_waiter(front, server, client)
+
+        # The server forgets its queue, so the waiters ask again in their old order.
+        with holding_back(client, "LOCK.REENTER"):
+            server.admin.execute_command("REPLICAOF", "127.0.0.1", server.port)
+            server.admin.execute_command("REPLICAOF", "NO", "ONE")
+            front.until(lambda: client.held_back)
+
+        cancel(front, first)
+
+        front.until(lambda: server.waiters(KEY) == 1)
 
 
 def test_a_cancelled_release_goes_on_in_the_background(front: Front, one_server: Server):

@@ -241,6 +241,22 @@ def test_an_event_loop_keeps_no_task_or_timer_of_calls_that_are_over(one_server:
     asyncio.run(main())
 
 
+def test_an_event_loop_that_shuts_down_ends_the_packages_tasks(one_server: Server):
+    loop = asyncio.new_event_loop()
+    client = redis.asyncio.Redis(port=one_server.port)
+    lock = redislock.asyncio.Lock(client, KEY, timeout=600, session=True)
+    assert loop.run_until_complete(lock.acquire())
+    assert asyncio.all_tasks(loop)
+
+    # Unlike `asyncio.run`, this program does not cancel the tasks itself.
+    loop.run_until_complete(loop.shutdown_asyncgens())
+    tasks_left = asyncio.all_tasks(loop)
+
+    loop.run_until_complete(client.aclose())
+    loop.close()
+    assert not tasks_left
+
+
 def test_idle_worker_threads_end(one_server: Server):
     program = """if True:
         import sys, threading, redislock
