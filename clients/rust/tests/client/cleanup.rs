@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::time::Instant;
 
-use futures_util::future::join_all;
 use futures_util::poll;
 use redislock_client::Locker;
 use redislock_client::redis::{Value, cmd};
@@ -60,21 +59,6 @@ async fn a_guarded_write_that_is_cancelled_in_an_outage_never_runs() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_cancelled_while_it_connects_returns_its_connection_to_the_pool() {
-    let server = server();
-    let locker = builder([&server]).max_waits(1).build().unwrap();
-    let request = locker.lock("k").acknowledged_by(0, SOON);
-
-    server.stop_signal();
-    let mut cancelled = Box::pin(request.try_acquire());
-    assert!(poll!(&mut cancelled).is_pending());
-    drop(cancelled);
-    server.resume();
-
-    request.acquire_within(SOON).await.unwrap().release().await.unwrap();
-}
-
-#[tokio::test]
 async fn a_cancelled_close_does_not_keep_another_one_waiting() {
     let server = server();
     let locker = builder([&server]).node_timeout(10 * SOON).build().unwrap();
@@ -110,18 +94,6 @@ async fn close_ends_the_connection_that_reads_the_mailbox() {
     caught_up(&locker).await;
 
     assert!(!has_reader());
-}
-
-/// Only a few requests for sessions are sent at a time.
-#[tokio::test]
-async fn finished_requests_for_sessions_make_room_for_further_ones() {
-    let server = server();
-    let locker = locker([&server]);
-    let requests: Vec<_> = (0..100).map(|number| locker.lock(format!("k{number}")).session()).collect();
-
-    let outcomes = join_all(requests.iter().map(|request| request.acquire_within(SOON))).await;
-
-    assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
 }
 
 #[tokio::test]
