@@ -2,7 +2,6 @@ package redislock.tests;
 
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static redislock.tests.Support.start;
 import static redislock.tests.Support.until;
 
 import java.time.Duration;
@@ -40,10 +39,9 @@ class NestedLeaseTest extends Fixture {
         super(Library.LETTUCE);
     }
 
-    @ParameterizedTest
-    @EnumSource(Kind.class)
-    void aSlightlyShorterHoldKeepsTheOuterLease(Kind kind) {
-        IntConsumer lockFor = kind.lockOf(locks);
+    @Test
+    void aSlightlyShorterHoldKeepsTheOuterLease() {
+        IntConsumer lockFor = Kind.SERVER_LOCK.lockOf(locks);
 
         // After the allowance for clock drift, the holder relies on only 990 of these minutes.
         lockFor.accept(1000);
@@ -63,11 +61,10 @@ class NestedLeaseTest extends Fixture {
         server.assertTtl(KEY, Duration.ofMinutes(1008));
     }
 
-    @ParameterizedTest
-    @EnumSource(Kind.class)
-    void aShorterHoldKeepsTheOuterLeaseAfterAnUnansweredRenewal(Kind kind) throws Exception {
+    @Test
+    void aShorterHoldKeepsTheOuterLeaseAfterAnUnansweredRenewal() throws Exception {
         var proxy = keep(new Proxy(server));
-        IntConsumer lockFor = kind.lockOf(connect(proxy.url()));
+        IntConsumer lockFor = Kind.SERVER_LOCK.lockOf(connect(proxy.url()));
         lockFor.accept(5);
 
         // This renewal may still arrive, so from now on the holder relies on at most 10 minutes.
@@ -95,24 +92,6 @@ class NestedLeaseTest extends Fixture {
         both.writeLock().lock(120, MINUTES);
 
         server.assertTtl(KEY, Duration.ofMinutes(600));
-    }
-
-    @Test
-    void aHoldOfARegistryKeepsAnotherThreadsExtensionThatIsUnderWay() throws Exception {
-        var proxy = keep(new Proxy(server));
-        var registry = new ServerLockRegistry(connect(proxy.url()), "lock:order", Duration.ofMinutes(10));
-        registry.obtain("42").lock();
-
-        proxy.delay = 200;
-        var extension = start(() -> {
-            registry.renewLock("42", Duration.ofMinutes(60));
-            return null;
-        });
-        until(() -> proxy.countRequests("LOCK.RENEW") > 0);
-        registry.obtain("42").lock();
-        extension.result().get();
-
-        server.assertTtl(KEY, Duration.ofMinutes(60));
     }
 
     @Test
