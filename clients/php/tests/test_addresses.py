@@ -111,6 +111,15 @@ def test_each_form_of_a_sentinels_address(stack: ExitStack, php: str, has_tls: b
 
 
 @with_each_php
+def test_a_false_stream_option_leaves_tls_off(stack: ExitStack, php: str) -> None:
+    deployment = deploy(stack)
+
+    primary = find_primary(Worker(stack, php), f"[::1]:{deployment.sentinel.port}", stream=False)
+
+    assert primary == ["::1", deployment.primary.port]
+
+
+@with_each_php
 def test_the_certificate_of_a_sentinel_with_ipv6_is_checked(stack: ExitStack, php: str) -> None:
     deployment = deploy(stack, certified="IP:::2,DNS:sentinel-1")
     worker = Worker(stack, php)
