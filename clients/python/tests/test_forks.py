@@ -135,6 +135,7 @@ def test_a_child_without_hooks_drops_its_parents_connections_at_its_first_lock(o
 
 def test_a_child_that_goes_on_with_its_parents_event_loop_renews_only_its_own_lock(one_server: Server):
     # This selector keeps no state in the kernel, which both processes would share.
+    # A host name would be resolved in a thread of the loop, which the child lacks.
     body = """
         import selectors
         loop = asyncio.SelectorEventLoop(selectors.SelectSelector())
@@ -146,11 +147,11 @@ def test_a_child_that_goes_on_with_its_parents_event_loop_renews_only_its_own_lo
                     renewed.append(command[1])
                 return await super().execute_command(*command, **options)
 
-        parents = Noting(port=port).lock("parent", ttl=6)
+        parents = Noting(host="127.0.0.1", port=port).lock("parent", ttl=6)
         assert loop.run_until_complete(parents.acquire())
 
         async def hold_until_renewed():
-            async with Noting(port=port).lock("child", ttl=7):
+            async with Noting(host="127.0.0.1", port=port).lock("child", ttl=7):
                 while "child" not in renewed:
                     await asyncio.sleep(0.01)
 
