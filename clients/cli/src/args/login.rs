@@ -95,7 +95,7 @@ impl Login {
         let client_tls = match (&self.cert, &self.key_file) {
             (Some(cert), Some(key)) => Some(ClientTlsConfig {
                 client_cert: read("--cert", cert)?,
-                client_key: read("--key-file", key)?,
+                client_key: read_secret("--key-file", key)?,
             }),
             (None, None) => None,
             _ => return Err(usage_error("--cert and --key-file go together: give both or neither")),
@@ -123,8 +123,18 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(file).map_err(|error| usage_error(format!("{option} {}: {error}", file.display())))
 }
 
+/// After `--password-file "$PASSWORD"`, the name is the secret. So an error quotes it only if it leads somewhere.
+fn read_secret(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
+    if !file.exists() && !file.parent().is_some_and(Path::is_dir) {
+        let problem = "there is no such file. Give the name of a file, and not its content";
+        return Err(usage_error(format!("{option}: {problem}")));
+    }
+
+    read(option, file)
+}
+
 fn read_password(option: &str, file: &Path) -> Result<String, Failure> {
-    let bytes = read(option, file)?;
+    let bytes = read_secret(option, file)?;
 
     parse_password(&bytes).map_err(|problem| usage_error(format!("{option} {}: {problem}", file.display())))
 }

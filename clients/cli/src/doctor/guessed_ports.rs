@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_the_user_has_named_is_always_reported() {
+    fn an_address_without_a_second_guess_is_reported() {
         assert_eq!(reported("a:26379 a:26380", "a:26379"), "a:26380");
         assert_eq!(reported("a:26379 b:6379", "a:26379"), "b:6379");
         assert_eq!(reported("a:26379 a:6379 b:6379", "a:26379"), "b:6379");

@@ -92,6 +92,19 @@ fn a_password_file_at_an_option_for_certificates_is_refused() {
 }
 
 #[test]
+fn a_secret_in_place_of_its_file_name_is_not_shown() {
+    let server = server();
+
+    for option in ["--password-file", "--sentinel-password-file", "--cert password --key-file"] {
+        let (status, messages) = run(SECRET, &format!("{option} \"$(cat password)\" list"), &server);
+        assert!(status == 64 && messages.contains("no such file"), "{status} {messages}");
+
+        let (status, messages) = run(SECRET, &format!("{option} ./mistyped list"), &server);
+        assert!(status == 64 && messages.contains("./mistyped"), "{status} {messages}");
+    }
+}
+
+#[test]
 fn a_password_is_not_shown_if_the_server_quotes_it() {
     let server =
         settings().config("rename-command", "HELLO GREET").config("rename-command", "AUTH LOGIN").start();
