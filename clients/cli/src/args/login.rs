@@ -125,12 +125,15 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
 
 /// After `--password-file "$PASSWORD"`, the name is the secret. So an error quotes it only if it leads somewhere.
 fn read_secret(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    if !file.exists() && !file.parent().is_some_and(Path::is_dir) {
-        let problem = "there is no such file. Give the name of a file, and not its content";
-        return Err(usage_error(format!("{option}: {problem}")));
+    // The root does not count, since a password in Base64 may begin with a slash.
+    let is_in_a_folder = file.parent().is_some_and(|folder| folder.is_dir() && folder != Path::new("/"));
+    if file.exists() || is_in_a_folder {
+        return read(option, file);
     }
 
-    read(option, file)
+    std::fs::read(file).map_err(|error| {
+        usage_error(format!("{option}: {error}. The option takes the name of a file, and not its content"))
+    })
 }
 
 fn read_password(option: &str, file: &Path) -> Result<String, Failure> {

@@ -96,12 +96,24 @@ fn a_secret_in_place_of_its_file_name_is_not_shown() {
     let server = server();
 
     for option in ["--password-file", "--sentinel-password-file", "--cert password --key-file"] {
-        let (status, messages) = run(SECRET, &format!("{option} \"$(cat password)\" list"), &server);
-        assert!(status == 64 && messages.contains("no such file"), "{status} {messages}");
+        for secret in ["hunter2", "/hunter2", "hunter2/Xk3p", "/Xk3p/hunter2"] {
+            let (status, messages) = run(secret, &format!("{option} \"$(cat password)\" list"), &server);
+            assert!(status == 64 && messages.contains("not its content"), "{status} {messages}");
+        }
 
         let (status, messages) = run(SECRET, &format!("{option} ./mistyped list"), &server);
         assert!(status == 64 && messages.contains("./mistyped"), "{status} {messages}");
     }
+}
+
+#[test]
+fn a_file_name_that_is_not_shown_keeps_the_cause_of_its_error() {
+    let server = server();
+
+    // The usual cause is a folder that the user may not enter, but tests may run as root.
+    let (status, messages) = run(SECRET, "--password-file password/hunter2 list", &server);
+
+    assert!(status == 64 && messages.contains("Not a directory"), "{status} {messages}");
 }
 
 #[test]
