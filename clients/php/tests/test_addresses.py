@@ -111,10 +111,11 @@ def test_each_form_of_a_sentinels_address(stack: ExitStack, php: str, has_tls: b
 
 
 @with_each_php
-def test_a_false_stream_option_leaves_tls_off(stack: ExitStack, php: str) -> None:
+@pytest.mark.parametrize("host", ["[::1]", "tcp://::1", "tcp://[::1]"])
+def test_a_false_stream_option_leaves_tls_off(stack: ExitStack, php: str, host: str) -> None:
     deployment = deploy(stack)
 
-    primary = find_primary(Worker(stack, php), f"[::1]:{deployment.sentinel.port}", stream=False)
+    primary = find_primary(Worker(stack, php), f"{host}:{deployment.sentinel.port}", stream=False)
 
     assert primary == ["::1", deployment.primary.port]
 
