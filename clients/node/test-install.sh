@@ -23,7 +23,7 @@ URL=file://$root bash -ec "$(example sh)"
 
 {
     example ts | sed "s|redis://127.0.0.1:6379|$outside/socket|"
-    echo 'console.log(await redis.get("orders:42:state"));'
+    echo 'console.log(await redis.get("order:42:state"));'
     echo 'await redis.quit();'
 } >first.mjs
 node first.mjs | grep -E 'sent under [0-9]+'
