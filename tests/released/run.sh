@@ -120,6 +120,14 @@ test_java() {
     mvn --batch-mode --quiet install
     mvn --batch-mode --quiet --file shop --activate-profiles newest test-compile dependency:build-classpath \
         -Dmdep.outputFile=classpath
+
+    # From 0.9.4 on, one test starts the shop from its executable jar, on a newer JDK.
+    if [[ -f shop/src/test/java/redislock/tests/PackedJarTest.java ]]; then
+        mvn --batch-mode --quiet --file shop --activate-profiles newest jar:jar spring-boot:repackage
+        NEWER_JDK=$("$root/clients/java/newer-jdk.sh")
+        export NEWER_JDK PACKED_JAR=$PWD/shop/target/shop-1.jar
+    fi
+
     junit shop "$PWD/shop/target/classes:$PWD/shop/target/test-classes:$(cat shop/classpath)"
 }
 
