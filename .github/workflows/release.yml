@@ -13,14 +13,14 @@ jobs:
     timeout-minutes: 120
     # The tests take their servers from Debian, and mount file systems.
     container:
-      image: rust:1-bookworm
+      image: rust:1.95-bookworm # the cargo-semver-checks of scripts/check-api.sh may not read the output of a newer rustdoc
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the Rust API is compared with that of the last release
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - run: make version-check api-check dist dist-test TAG="$GITHUB_REF_NAME"
         env:
@@ -31,7 +31,7 @@ jobs:
           GIT_CONFIG_COUNT: 1
           GIT_CONFIG_KEY_0: safe.directory
           GIT_CONFIG_VALUE_0: "*"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: dist, path: target/dist}
 
   publish:
@@ -44,7 +44,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: {name: dist, path: target/dist}
       - run: make images
       - run: make publish TAG="$GITHUB_REF_NAME"

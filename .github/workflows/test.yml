@@ -20,7 +20,8 @@ jobs:
         include: >-
           ${{ fromJSON(github.event_name == 'schedule' && '[{"parts": "servers variants"}, {"parts": "libraries platforms"}]' || '[]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    # On two cores, the weekly `servers variants` takes 110 minutes, and the setup and the builds come before that.
+    timeout-minutes: ${{ github.event_name == 'schedule' && 240 || 120 }}
     # The tests take some of their servers from Debian, and mount file systems.
     container:
       image: rust:1.95-bookworm # a newer clippy has new lints, which would fail an unchanged commit
@@ -40,7 +41,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with: {go-version: stable, cache: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - run: cargo update redis
         if: github.event_name == 'schedule'
