@@ -33,8 +33,8 @@ confirm() { # COMMAND...
 for_build() {
     has cc || echo gcc libc6-dev
     has make || echo make
-    # bindgen needs the library and the headers of clang, and not the compiler.
-    [[ -n ${LIBCLANG_PATH:-} ]] || scripts/check-libclang.sh 2>/dev/null || echo libclang-dev
+    # bindgen needs the library and the headers of clang, and not the compiler. The check prints the package that is missing.
+    scripts/check-libclang.sh 2>/dev/null || true
 }
 
 for_server() {

@@ -1,4 +1,4 @@
-"""`make release` names a missing libclang before it compiles anything, and refuses no machine that can build."""
+"""`make release` names a missing libclang or its headers before it compiles, and refuses no machine that can build."""
 
 import os
 import shlex
@@ -11,6 +11,11 @@ from kit.paths import ROOT
 
 # In a mount namespace of its own, this hides the machine's libclang.
 HIDE_LIBCLANG = r"find /usr/lib* /usr/local -type f -name 'libclang*.so*' -exec mount --bind /dev/null {} \;"
+HIDE_CLANG = r"find /usr/bin /usr/lib/llvm-*/bin -type f -name 'clang*' -exec mount --bind /dev/null {} \;"
+
+# The files of Debian's packages. Their version is newer than that of the machine's own libclang.
+LIBRARY = "usr/lib/x86_64-linux-gnu/libclang-98.so.1"
+HEADER = "usr/lib/llvm-98/lib/clang/98/include/stddef.h"
 
 
 class Build:
@@ -34,10 +39,18 @@ class Build:
         file.write_text(text)
         file.chmod(0o755)
 
-    def run(self, preparation: str = HIDE_LIBCLANG) -> subprocess.CompletedProcess[str]:
-        command = ["unshare", "--map-root-user", "--mount", "sh", "-c", f"{preparation}; make release"]
+    def run(self, preparation: str = HIDE_LIBCLANG, script: str = "make release") -> subprocess.CompletedProcess[str]:
+        command = ["unshare", "--map-root-user", "--mount", "sh", "-c", f"{preparation}; {script}"]
 
         return subprocess.run(command, cwd=ROOT, env=self.environment, capture_output=True, text=True, timeout=300)
+
+    def run_with(self, *files: str, script: str = "make release") -> subprocess.CompletedProcess[str]:
+        """Adds files, of which those below `usr/lib` appear in /usr/lib, and runs without the machine's clang."""
+        for name in files:
+            self.add_file(name)
+
+        layers = shlex.quote(f"lowerdir={self.folder}/usr/lib:/usr/lib")
+        return self.run(f"mount -t overlay -o {layers} overlay /usr/lib || exit; {HIDE_CLANG}", script)
 
 
 @pytest.fixture
@@ -97,4 +110,82 @@ def test_the_configuration_of_cargo_can_lead_to_libclang(build: Build) -> None:
 def test_bindings_that_are_built_already_need_no_libclang(build: Build) -> None:
     build.add_file("target/release/build/redislock-0123/out/redislock.rs")
 
+    assert_compiles(build.run())
+
+
+def test_missing_headers_are_named_before_anything_is_compiled(build: Build) -> None:
+    assert_refuses(build.run_with(LIBRARY), "libclang-common-98-dev")
+    assert_compiles(build.run_with(LIBRARY, HEADER))
+
+
+def test_missing_headers_are_named_if_libclang_path_leads_to_the_library(build: Build) -> None:
+    build.environment["LIBCLANG_PATH"] = f"/{LIBRARY}"
+
+    assert_refuses(build.run_with(LIBRARY), "libclang-common-98-dev")
+    assert_compiles(build.run_with(LIBRARY, HEADER))
+
+
+def test_only_the_newest_of_several_versions_needs_its_headers(build: Build) -> None:
+    assert_compiles(build.run_with(LIBRARY, HEADER, LIBRARY.replace("98", "97")))
+    assert_refuses(build.run_with(LIBRARY, HEADER, LIBRARY.replace("98", "100")), "libclang-common-100-dev")
+
+
+def test_the_setup_installs_the_package_that_is_missing(build: Build) -> None:
+    build.add_file("bin/rustc", "#!/bin/sh\necho rustc 99.0.0")
+    build.add_file("bin/apt-get", '#!/bin/sh\necho "$*"')
+    setup = "scripts/setup.sh build </dev/null"
+
+    assert build.run(script=setup).stdout.endswith("--no-install-recommends libclang-dev\n")
+    assert build.run_with(LIBRARY, script=setup).stdout.endswith("--no-install-recommends libclang-common-98-dev\n")
+
+    complete = build.run_with(LIBRARY, HEADER, script=setup)
+    assert (complete.returncode, complete.stdout) == (0, "")
+
+
+@pytest.mark.parametrize("library", ["usr/lib/libclang.so.99.1", "usr/lib/llvm99/lib/libclang.so.99.1"])
+def test_the_headers_of_other_distributions_are_not_checked(build: Build, library: str) -> None:
+    assert_compiles(build.run_with(library))
+
+
+def test_libclang_path_can_lead_away_from_a_library_without_headers(build: Build) -> None:
+    build.environment["LIBCLANG_PATH"] = str(build.folder / "llvm/lib")
+
+    assert_compiles(build.run_with(LIBRARY))
+
+
+@pytest.mark.parametrize("program", ["bin/clang", "bin/clang-18"])
+def test_a_clang_program_can_lead_to_headers(build: Build, program: str) -> None:
+    assert_compiles(build.run_with(LIBRARY, program))
+
+
+@pytest.mark.parametrize(
+    "variable",
+    [
+        "BINDGEN_EXTRA_CLANG_ARGS",
+        "BINDGEN_EXTRA_CLANG_ARGS_x86_64_unknown_linux_gnu",
+        "CLANG_PATH",
+        "CPATH",
+        "C_INCLUDE_PATH",
+    ],
+)
+def test_a_variable_can_lead_to_headers(build: Build, variable: str) -> None:
+    build.environment[variable] = str(build.folder / "llvm")
+
+    assert_compiles(build.run_with(LIBRARY))
+
+
+def test_the_configuration_of_cargo_can_lead_to_headers(build: Build) -> None:
+    build.add_file("config.toml", f'[env]\nBINDGEN_EXTRA_CLANG_ARGS = "-I{build.folder}/llvm/include"')
+
+    assert_compiles(build.run_with(LIBRARY))
+
+
+def test_built_bindings_are_found_in_a_folder_with_a_space(build: Build) -> None:
+    build.environment["CARGO_TARGET_DIR"] = str(build.folder / "target copy")
+
+    # Split at its space, the path would begin with this folder.
+    (build.folder / "target").mkdir()
+    assert_refuses(build.run(), "libclang-dev")
+
+    build.add_file("target copy/release/build/redislock-0123/out/redislock.rs")
     assert_compiles(build.run())
