@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmark_page import chart, faults, libraries, machines, server
+from benchmark_page import chart, faults, libraries, machines, replicas, server
 from benchmark_page.formats import table
 from benchmark_page.results import NotMeasuredError, Results
 
@@ -31,6 +31,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "pauses": faults.pauses,
     "price": faults.price,
     "shared_connection": faults.shared_connection,
+    "other_applications_with_replicas": replicas.other_applications,
     "killed": faults.killed,
     "redlock": libraries.redlock,
     "other_servers": libraries.other_servers,

@@ -17,6 +17,7 @@ from effort import SMOKE, repeats
 from expiry import expiry
 from figures import Table
 from memory import memory
+from replicas_cost import replicas_cost
 from servers import PACKAGES, Redis, Server, StartServer, distant_redis_server, etcd, postgres, redis_server
 from timing import alone, contended, in_batches, kill_holders, one_queue
 
@@ -168,6 +169,7 @@ TABLES = {
     "server": Measurement(server_cost.processor_time, []),
     "instructions": Measurement(server_cost.instructions, []),
     "many-locks": Measurement(server_cost.beside_many_locks, []),
+    "replicas-cost": Measurement(replicas_cost, []),
     "memory": Measurement(memory, []),
     "expiry": Measurement(expiry, []),
     "redlock": Measurement(redlock, ["rust", "node", "delay"]),
