@@ -32,7 +32,12 @@ final class Log {
     }
 
     void warnOnce(String message) {
-        if (said.add(message)) {
+        warnOnce(message, message);
+    }
+
+    /** Logs only the first message on a topic. */
+    void warnOnce(String topic, String message) {
+        if (said.add(topic)) {
             warn(message);
         }
     }
