@@ -1,5 +1,5 @@
 //! Builds what tests need in C: the clock that they put servers on, a record of what was synced,
-//! and modules that stand beside the one under test.
+//! a slow resolver, and modules that stand beside the one under test.
 //! The C compiler is the one that links Rust programs anyway.
 
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ fn main() {
     build("disk.c", "REDISLOCK_DISK_LIBRARY");
     build("listener.c", "REDISLOCK_LISTENER_MODULE");
     build("search.c", "REDISLOCK_SEARCH_MODULE");
+    build("slow_dns.c", "REDISLOCK_SLOW_DNS_LIBRARY");
 }
 
 /// Builds a shared object, and tells the package its path by a variable.
