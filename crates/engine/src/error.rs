@@ -25,7 +25,7 @@ pub enum Error {
     },
     /// Too few nodes could serve the request. They are unreachable, out of memory, read-only, without their replicas,
     /// or in quarantine. This says nothing about other holders.
-    #[error("no majority of the nodes could be reached ({votes})")]
+    #[error("no majority of the nodes could be reached ({})", votes.describe_failures())]
     NoQuorum {
         /// The answer of each node.
         votes: Votes,

@@ -15,6 +15,7 @@ mod passwords;
 mod promises;
 mod quorum;
 mod readers;
+mod repeated_requests;
 mod runtimes;
 mod support;
 mod waiting;

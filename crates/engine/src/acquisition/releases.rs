@@ -25,6 +25,14 @@ impl Acquisition {
                 continue;
             }
 
+            // A release names only the owner, so it would also end the lease of that owner's other user. Such a lease
+            // can't be at a node that has granted our request, or has queued it.
+            let may_have_others_lease =
+                self.has_met_other_user_of_owner && !standing.has_lease() && !standing.has_queued;
+            if may_have_others_lease {
+                continue;
+            }
+
             let mut release = cx.question(node, self.terms.clone(), Ask::Release);
             release.ends_wait = standing.has_queued;
             if standing.at == At::Asked {

@@ -73,8 +73,9 @@ impl Acquisition {
             // An earlier request was granted, but its reply was lost. We don't know when that lease began, so renew it.
             (Vote::Held(_), At::Held) => self.request_vote(node, cx),
             // This may be an older lease of the same owner, in another mode. Release it, and then ask again.
-            (Vote::Held(_), At::Unsure) => self.release_at(node, cx),
+            (Vote::Held(_), At::Unsure) if !self.has_met_other_user_of_owner => self.release_at(node, cx),
             (vote, _) => {
+                self.has_met_other_user_of_owner |= matches!(vote, Vote::Held(_));
                 self.votes.set(node, vote);
                 return self.count_votes(cx);
             }
