@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,12 +47,14 @@ struct Unanswered {
 
 /// Connects to a host and port, and logs in.
 pub(super) async fn open(
-    place: (&str, u16),
+    host: &str,
+    port: u16,
     info: &ConnectionInfo,
     config: AsyncConnectionConfig,
     options: &ConnectOptions,
 ) -> RedisResult<Opened> {
-    let stream = connect(place).await?;
+    let addresses = options.resolver.addresses(host, port).await?;
+    let stream = connect(addresses).await?;
     apply_tcp_settings(&stream, info)?;
 
     let identity = log_in(&stream, info, config, options).await?;
@@ -64,9 +66,9 @@ pub(super) async fn open(
 }
 
 /// Tries all addresses of the host at once, and returns the first connection. It is non-blocking.
-async fn connect(place: (&str, u16)) -> io::Result<TcpStream> {
-    let addresses = net::lookup_host(place).await?;
-    let attempts: Vec<_> = addresses.map(|address| net::TcpStream::connect(address).boxed()).collect();
+async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let attempts: Vec<_> =
+        addresses.into_iter().map(|address| net::TcpStream::connect(address).boxed()).collect();
 
     if attempts.is_empty() {
         return Err(io::Error::other("the host has no address"));

@@ -6,6 +6,7 @@ mod cleanup;
 mod contenders;
 mod crowds;
 mod holding;
+mod host_names;
 mod logger;
 mod matrix;
 mod metrics;
