@@ -33,7 +33,7 @@ impl Name {
     }
 
     /// `None` if the name has no escapes.
-    fn unescaped(&self) -> Option<Vec<u8>> {
+    pub(crate) fn unescaped(&self) -> Option<Vec<u8>> {
         str::from_utf8(&self.typed).ok().and_then(unescape).filter(|bytes| *bytes != self.typed)
     }
 }

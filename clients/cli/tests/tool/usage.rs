@@ -1,26 +1,12 @@
 //! The command line, errors when writing output, and the examples in the documentation.
 
 use std::fs::File;
-use std::io::PipeWriter;
 use std::process::Stdio;
 
 use crate::support::*;
 
-const README: &str = include_str!("../../README.md");
 const TUTORIALS: [&str; 2] =
     [include_str!("../../../../docs/tutorial.md"), include_str!("../../../../docs/tutorial.zh-CN.md")];
-
-/// A pipe whose reader has exited, as in `redislock list | head`.
-fn broken_pipe() -> PipeWriter {
-    let (reader, writer) = std::io::pipe().unwrap();
-
-    drop(reader);
-    writer
-}
-
-fn shell_blocks(markdown: &str) -> Vec<&str> {
-    markdown.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect()
-}
 
 #[test]
 fn an_invalid_command_line_exits_with_64() {
@@ -200,17 +186,6 @@ fn the_shell_examples_of_the_tutorials_work() {
             assert_eq!(succeeds(&call, &servers[0]), "sold\n", "{call}");
         }
     }
-}
-
-#[test]
-fn the_readme_example_of_acquire_and_release_works() {
-    let server = server();
-    let example = shell_blocks(README).into_iter().find(|block| block.contains("redislock acquire")).unwrap();
-
-    let stdout = succeeds(example, &server);
-
-    assert_eq!(stdout, "");
-    assert_eq!(server.info("lock_releases"), "1");
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 pub(crate) mod diagnosis;
 pub(crate) mod slow_job;
+pub(crate) mod steps;
 mod terminal;
 
 use std::fmt::Debug;
-use std::io::Read;
+use std::io::{PipeWriter, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -17,6 +18,8 @@ pub(crate) use terminal::Terminal;
 
 /// Long enough for everything that happens soon, on a busy machine, too. Only there so that a test ends.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
+
+pub(crate) const README: &str = include_str!("../../../README.md");
 
 pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -104,6 +107,18 @@ pub(crate) fn start(server: &Server, options: &[&str], script: &str) -> Child {
     child.stdout.as_mut().unwrap().read_exact(&mut line).unwrap();
     assert_eq!(text(&line), "started\n");
     child
+}
+
+/// A pipe whose reader has exited, as in `redislock list | head`.
+pub(crate) fn broken_pipe() -> PipeWriter {
+    let (reader, writer) = std::io::pipe().unwrap();
+
+    drop(reader);
+    writer
+}
+
+pub(crate) fn shell_blocks(markdown: &str) -> Vec<&str> {
+    markdown.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect()
 }
 
 pub(crate) fn text(bytes: &[u8]) -> String {

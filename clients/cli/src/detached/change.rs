@@ -1,0 +1,170 @@
+//! Renews or releases one lease at all its nodes, and decides by the majority whether the owner has held it.
+
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use redislock_engine::{millis, validity};
+use tokio::time::timeout;
+
+use super::retries::{NodeFailure, Nodes, describe, majority_of, send};
+use crate::args::EXEC_NODE_TIMEOUT;
+use crate::client::Server;
+use crate::client::redis::{Cmd, cmd};
+use crate::exit::{Failure, UNAVAILABLE};
+
+/// What `renew` or `release` does with a lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Renew { ttl: Duration },
+    Release,
+}
+
+/// What the nodes have decided. `requested_at` is a moment before the last attempt.
+pub(super) enum Outcome {
+    /// A majority has renewed or released the lease.
+    Changed {
+        requested_at: Instant,
+    },
+    /// The lease is gone, and a release that got no reply may have ended it.
+    ProbablyReleased {
+        requested_at: Instant,
+    },
+    NotHeld,
+}
+
+/// What one node has said so far.
+#[derive(Default)]
+struct NodeState {
+    /// Whether the node has changed the lease. `None` while it has not answered the current attempt.
+    answer: Option<Result<bool, NodeFailure>>,
+    has_unanswered_release: bool,
+}
+
+impl NodeState {
+    fn has_changed(&self) -> bool {
+        matches!(self.answer, Some(Ok(true)))
+    }
+
+    fn has_probably_released(&self) -> bool {
+        self.has_unanswered_release && matches!(self.answer, Some(Ok(false)))
+    }
+
+    fn failure(&self) -> Option<&NodeFailure> {
+        self.answer.as_ref()?.as_ref().err()
+    }
+}
+
+impl Change {
+    /// Makes attempts until the nodes have decided.
+    ///
+    /// # Errors
+    /// If the failures of nodes leave that open, and a retry can't help or the time is up.
+    pub(super) async fn apply(self, nodes: &mut Nodes, key: &[u8], owner: &[u8]) -> Result<Outcome, Failure> {
+        let mut states: Vec<_> = nodes.servers_of(key).iter().map(|_| NodeState::default()).collect();
+
+        loop {
+            let servers = nodes.servers_of(key);
+            let requested_at = Instant::now();
+            self.attempt(&servers, &self.command(key, owner), &mut states).await;
+
+            if let Some(outcome) = decide(&states, majority_of(&servers), requested_at)? {
+                return Ok(outcome);
+            }
+
+            let failures: Vec<_> = states.iter().filter_map(NodeState::failure).collect();
+            nodes.prepare_retry(&failures).await?;
+        }
+    }
+
+    /// Fails if nothing is left of a lease that was renewed by a request from this moment.
+    pub(super) fn check_validity(self, requested_at: Instant) -> Result<(), Failure> {
+        match self {
+            Self::Renew { ttl } if validity(ttl, requested_at.elapsed()).is_none() => {
+                let ttl = humantime::format_duration(ttl);
+                let message = format!("the renewal took so long that the new TTL of {ttl} may be over");
+
+                Err(Failure::new(UNAVAILABLE, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn command(self, key: &[u8], owner: &[u8]) -> Cmd {
+        match self {
+            Self::Renew { ttl } => cmd("LOCK.RENEW").arg(key).arg(owner).arg(millis(ttl)).take(),
+            Self::Release => cmd("LOCK.RELEASE").arg(key).arg(owner).arg("ALL").take(),
+        }
+    }
+
+    /// Sends the command to the nodes concurrently, and records their answers.
+    async fn attempt(self, servers: &[Server], command: &Cmd, states: &mut [NodeState]) {
+        let mut requests = FuturesUnordered::new();
+        let mut changed = 0;
+
+        for (server, state) in servers.iter().zip(states) {
+            // A release is final. But a renewal is repeated at all nodes, so that the new TTL counts from this attempt.
+            if self == Self::Release && matches!(state.answer, Some(Ok(_))) {
+                changed += usize::from(state.has_changed());
+            } else {
+                requests.push(self.ask_node(server, command.clone(), state));
+            }
+        }
+
+        while changed < majority_of(servers)
+            && let Some(has_changed) = requests.next().await
+        {
+            changed += usize::from(has_changed);
+        }
+
+        let _ = timeout(self.time_for_minority(), requests.count()).await;
+    }
+
+    /// Returns whether the node has changed the lease.
+    async fn ask_node(self, server: &Server, command: Cmd, state: &mut NodeState) -> bool {
+        state.answer = None;
+
+        // Both commands reply with a number, or with Null if the owner does not hold the lock.
+        let reply: Result<Option<u64>, NodeFailure> = send(server, command).await;
+
+        state.has_unanswered_release |=
+            self == Self::Release && reply.as_ref().is_err_and(NodeFailure::may_have_run);
+        state.answer = Some(reply.map(|number| number.is_some()));
+        state.has_changed()
+    }
+
+    /// How long to wait for the other nodes after a majority has agreed.
+    fn time_for_minority(self) -> Duration {
+        match self {
+            // A node that hangs must not use up the new lease.
+            Self::Renew { ttl } => EXEC_NODE_TIMEOUT.min(ttl / 4),
+            // Each node gets its whole timeout, since one that misses the release keeps a stale lease.
+            Self::Release => Duration::MAX,
+        }
+    }
+}
+
+/// Returns the outcome, or `None` if another attempt may find it.
+fn decide(states: &[NodeState], majority: usize, requested_at: Instant) -> Result<Option<Outcome>, Failure> {
+    let changed = states.iter().filter(|state| state.has_changed()).count();
+    if changed >= majority {
+        return Ok(Some(Outcome::Changed { requested_at }));
+    }
+
+    let agreed = changed + states.iter().filter(|state| state.has_probably_released()).count();
+    if agreed >= majority {
+        return Ok(Some(Outcome::ProbablyReleased { requested_at }));
+    }
+
+    // The owner may hold the lock at the nodes that have failed.
+    let failures = states.iter().filter_map(NodeState::failure);
+    let (transient, permanent): (Vec<_>, Vec<_>) = failures.partition(|failure| failure.is_transient());
+
+    if agreed + transient.len() >= majority {
+        Ok(None)
+    } else if agreed + transient.len() + permanent.len() >= majority {
+        Err(Failure::new(permanent[0].code(), describe(&permanent)))
+    } else {
+        Ok(Some(Outcome::NotHeld))
+    }
+}
