@@ -21,6 +21,7 @@ import late_commands
 import lease_times
 import outages
 import outcomes
+import permissions
 import reclaims
 import resharding
 import scenarios
@@ -44,6 +45,7 @@ TOPICS = [
     lease_times,
     outages,
     outcomes,
+    permissions,
     reclaims,
     resharding,
     scenarios,

@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 }
 
                 let locker = builder.build()?;
-                tokio::spawn(connect(id.to_owned(), locker.lock(port)));
+                tokio::spawn(connect(id.to_owned(), locker.lock(format!("lock:{port}"))));
                 lockers.insert(port.to_owned(), locker);
             }
             [id, "close", port] => {
@@ -94,8 +94,14 @@ fn url(port: &str, options: &[&str]) -> String {
         [port].into_iter().chain(others).map(|port| format!("127.0.0.1:{port}")).collect();
     let hosts = hosts.join(",");
 
+    let login = option("login=").map(|login| format!("{login}@")).unwrap_or_default();
+    let sentinel_login = option("sentinel_login=")
+        .and_then(|login| login.split_once(':'))
+        .map(|(user, password)| format!("?sentinel_username={user}&sentinel_password={password}"))
+        .unwrap_or_default();
+
     match option("sentinel=") {
-        Some(service) => format!("redis-sentinel://{hosts}/{service}"),
+        Some(service) => format!("redis-sentinel://{login}{hosts}/{service}{sentinel_login}"),
         None if options.contains(&"cluster") => format!("redis-cluster://{hosts}"),
         None => format!("redis://{hosts}/{}", option("db=").unwrap_or("0")),
     }
@@ -104,7 +110,7 @@ fn url(port: &str, options: &[&str]) -> String {
 /// A locker connects at its first request.
 async fn connect(id: String, request: LockRequest) {
     match async { request.acquire().await?.release().await }.await {
-        Ok(()) => println!("{id} ok with=retry_for,forever,db,owner,resizable,takeover"),
+        Ok(()) => println!("{id} ok with=retry_for,forever,db,owner,resizable,takeover,login"),
         failure => answer(&id, failure),
     }
 }

@@ -7,7 +7,8 @@ const library = await import(process.argv[2]);
 const host = "127.0.0.1";
 const isIoredis = process.argv[2].startsWith("ioredis");
 // The timeout of node-redis does not end a command that it has sent.
-const features = `url,no-queue,retry_for,log,forever,db,resizable,takeover${isIoredis ? ",few-retries,timeout" : ""}`;
+const ioredisFeatures = isIoredis ? ",few-retries,timeout" : "";
+const features = `url,no-queue,retry_for,log,forever,db,resizable,takeover,login${ioredisFeatures}`;
 // node-redis 5 has no key prefix.
 const prefixFeature = process.argv[2] === "redis-5" ? "" : ",prefix";
 // node-redis 5.0.0 reloads its slots only after a redirection, as the README says, and sends nothing when it connects.
@@ -26,9 +27,21 @@ const numberNamed = (name, options) => named(name, options) && Number(named(name
 const urlOf = ({ port }) => `redis://${host}:${port}`;
 const redlockOf = ({ client, retryFor }) => new Redlock([client], { retryFor });
 
+/** The settings for the option `name=USER:PASSWORD`, if there is one. */
+function loginNamed(name, options) {
+  const [username, password] = named(name, options)?.split(":") ?? [];
+  return username && { username, password };
+}
+
 async function openIoredis(addresses, options) {
   const name = named("sentinel", options);
-  const failoverDetector = !options.includes("defaults");
+  const sentinelLogin = loginNamed("sentinel_login", options);
+  const sentinelSettings = {
+    failoverDetector: !options.includes("defaults"),
+    sentinelUsername: sentinelLogin?.username,
+    sentinelPassword: sentinelLogin?.password,
+    ...loginNamed("login", options),
+  };
   const settings = {
     db: numberNamed("db", options),
     keyPrefix: named("prefix", options),
@@ -39,7 +52,7 @@ async function openIoredis(addresses, options) {
 
   let client;
   if (options.includes("cluster")) client = new library.Cluster(addresses);
-  else if (name) client = new library.default({ name, sentinels: addresses, failoverDetector });
+  else if (name) client = new library.default({ name, sentinels: addresses, ...sentinelSettings });
   else if (options.includes("url")) client = new library.default(urlOf(addresses[0]));
   else client = new library.default({ ...addresses[0], ...settings });
 
@@ -49,7 +62,12 @@ async function openIoredis(addresses, options) {
 
 async function openNodeRedis(addresses, options) {
   const name = named("sentinel", options);
-  const sentinel = name && { name, sentinelRootNodes: addresses };
+  const sentinel = name && {
+    name,
+    sentinelRootNodes: addresses,
+    nodeClientOptions: loginNamed("login", options),
+    sentinelClientOptions: loginNamed("sentinel_login", options),
+  };
   const settings = {
     database: numberNamed("db", options),
     keyPrefix: named("prefix", options),

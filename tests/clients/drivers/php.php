@@ -5,10 +5,12 @@
 
 declare(strict_types=1);
 
+use Predis\Connection\Parameters;
 use Redislock\Lock;
 use Redislock\LockLost;
 use Redislock\Locks;
 use Redislock\Outcome;
+use Redislock\Sentinel;
 use Redislock\Symfony\Store;
 use Redislock\Tests\Clients;
 use Symfony\Component\Lock\Key;
@@ -51,6 +53,37 @@ function clientWithKeyspace(string $library, int $port, int $database, string $p
     return $redis;
 }
 
+/**
+ * @param list<string> $ports Of the Sentinels.
+ * @param array<string, string> $options
+ */
+function clientWithLogins(string $library, array $ports, array $options): object
+{
+    [$user, $password] = explode(':', $options['login']);
+    [$sentinelUser, $sentinelPassword] = explode(':', $options['sentinel_login']);
+
+    if ($library === 'predis') {
+        // Before version 3, predis drops a Sentinel's user if it is in a URL or an array.
+        $login = ['username' => $sentinelUser, 'password' => $sentinelPassword];
+        $sentinels = array_map(fn (string $port): object => new Parameters(['port' => $port, ...$login]), $ports);
+
+        return new Predis\Client($sentinels, [
+            'replication' => 'sentinel',
+            'service' => $options['sentinel'],
+            'parameters' => ['username' => $user, 'password' => $password],
+        ]);
+    }
+
+    $sentinels = array_map(fn (string $port): string => "127.0.0.1:$port", $ports);
+    $primary = Sentinel::primary($options['sentinel'], $sentinels, ['auth' => [$sentinelUser, $sentinelPassword]]);
+
+    $redis = new Redis();
+    $redis->connect(...$primary);
+    $redis->auth([$user, $password]);
+
+    return $redis;
+}
+
 function logRelease(Outcome $outcome, string $key): void
 {
     if ($outcome === Outcome::Released) {
@@ -70,6 +103,7 @@ function connect(string $library, string $port, string ...$words): Locks
     $connect = fn (): object => match (true) {
         isset($options['timeout']) => clientWithTimeout($library, (int) $port, (int) $options['timeout'] / 1000),
         $database !== 0 || $prefix !== '' => clientWithKeyspace($library, (int) $port, $database, $prefix),
+        isset($options['login']) => clientWithLogins($library, $ports, $options),
         default => Clients::connect($library, $ports, $sentinel, isset($options['cluster'])),
     };
 
@@ -216,7 +250,7 @@ while ($line = fgets(STDIN)) {
 
             $clients[$subject] = connect($argv[1], $subject, ...$arguments);
 
-            return 'ok with=timeout,retry_for,owned,log,forever,symfony,db,prefix,resizable,takeover'
+            return 'ok with=timeout,retry_for,owned,log,forever,symfony,db,prefix,resizable,takeover,login'
                 . ' without=background,also,close,get';
         });
     } elseif ($verb === 'cancel') {

@@ -52,13 +52,26 @@ def settings_for(options: tuple[str, ...]) -> dict[str, Any]:
     return {"socket_timeout": timeout, "retry": LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1)}
 
 
+def login(name: str, options: tuple[str, ...]) -> dict[str, str]:
+    """The arguments for the option `name=USER:PASSWORD`, if there is one."""
+    text = option(name, options)
+    return dict(zip(["username", "password"], text.split(":"), strict=True)) if text else {}
+
+
+def sentinel_settings(settings: dict[str, Any], options: tuple[str, ...]) -> dict[str, Any]:
+    # These are the settings that the library would choose by itself.
+    timeouts = {name: value for name, value in settings.items() if name.startswith("socket_")}
+    return timeouts | login("sentinel_login", options)
+
+
 def new_client(port: int, options: tuple[str, ...]) -> Any:
     settings = settings_for(options)
     others = option("others", options)
     addresses = [("127.0.0.1", it) for it in [port, *map(int, others.split(",") if others else [])]]
 
     if primary := option("sentinel", options):
-        return LIBRARY.Sentinel(addresses, **settings).master_for(primary)
+        sentinel = LIBRARY.Sentinel(addresses, sentinel_kwargs=sentinel_settings(settings, options), **settings)
+        return sentinel.master_for(primary, **login("login", options))
     if "cluster" in options:
         cluster = LIBRARY.RedisCluster if PACKAGE.__name__ == "redis" else LIBRARY.ValkeyCluster
         return cluster(startup_nodes=[LIBRARY.cluster.ClusterNode(*address) for address in addresses], **settings)
@@ -79,7 +92,7 @@ async def connect(port: str, *options: str) -> str:
     clients[port] = await asyncio.to_thread(new_client, int(port), options)
     await call(clients[port].ping)
 
-    greeting = "ok with=url,few-retries,timeout,retry_for,owned,log,python,db,owner,resizable,takeover"
+    greeting = "ok with=url,few-retries,timeout,retry_for,owned,log,python,db,owner,resizable,takeover,login"
     greeting += " without=takeover-deadline"
     has_no_retries = "url" in options or ("defaults" in options and PACKAGE.__name__ == "valkey")
     return f"{greeting} fails-fast" if has_no_retries else greeting

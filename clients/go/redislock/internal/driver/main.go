@@ -117,6 +117,8 @@ func newClient(port string, words []string) (redis.UniversalClient, redislock.Co
 
 	if name, found := options["sentinel"]; found {
 		config.Sentinel = &redis.FailoverOptions{MasterName: name, SentinelAddrs: addresses}
+		config.Sentinel.Username, config.Sentinel.Password, _ = strings.Cut(options["login"], ":")
+		config.Sentinel.SentinelUsername, config.Sentinel.SentinelPassword, _ = strings.Cut(options["sentinel_login"], ":")
 
 		return redis.NewFailoverClient(config.Sentinel), config
 	}
@@ -150,7 +152,7 @@ func greet(client redis.UniversalClient) string {
 		return answer(err)
 	}
 
-	return "ok with=url,few-retries,timeout,retry_for,owned,log,forever,db,resizable,takeover"
+	return "ok with=url,few-retries,timeout,retry_for,owned,log,forever,db,resizable,takeover,login"
 }
 
 func get(client redis.UniversalClient, key string) string {

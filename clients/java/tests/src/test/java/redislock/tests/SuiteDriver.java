@@ -5,6 +5,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisURI;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.net.URI;
@@ -19,7 +20,13 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import redis.clients.jedis.DefaultJedisClientConfig;
+import redis.clients.jedis.HostAndPort;
+import redis.clients.jedis.JedisClientConfig;
+import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.UnifiedJedis;
 import redislock.Holder;
 import redislock.Lease;
@@ -32,6 +39,19 @@ import redislock.Locks;
 /** Runs the orders of the suite in tests/clients. Its argument is lettuce or jedis. */
 final class SuiteDriver {
     private record Connection(AutoCloseable client, Locks locks) {}
+
+    private record Login(String user, String password) {
+        /** Reads USER:PASSWORD. */
+        static Login parse(String text) {
+            String[] parts = text.split(":");
+            return new Login(parts[0], parts[1]);
+        }
+
+        JedisClientConfig forJedis() {
+            var config = DefaultJedisClientConfig.builder();
+            return config.user(user).password(password).build();
+        }
+    }
 
     /** A line of the input: its id, its verb, a port or the id of a lock, and further arguments. */
     private record Order(String id, String verb, String target, List<String> arguments) {
@@ -179,7 +199,9 @@ final class SuiteDriver {
         int[] ports = Stream.of(list.split(",")).mapToInt(Integer::parseInt).toArray();
 
         AutoCloseable client;
-        if (order.option("sentinel").isPresent()) {
+        if (order.option("login").isPresent()) {
+            client = clientWithLogins(order, ports);
+        } else if (order.option("sentinel").isPresent()) {
             client = library.sentinelClient(order.option("sentinel").get(), ports);
         } else if (order.arguments().contains("cluster")) {
             client = library.clusterClient(null, null, ports);
@@ -192,10 +214,38 @@ final class SuiteDriver {
         var locks = Locks.of(client, retryFor.map(plain::retryFor).orElse(plain));
         connections.put(order.target(), new Connection(client, locks));
 
-        // The first command loads the library, which must not count against the times of a scenario.
-        locks.getLock("connect", plain.retryFor(Duration.ofSeconds(30))).remainTimeToLive();
-        return "ok with=timeout,retry_for,log,forever,db,resizable,takeover"
+        // The first command loads the library, which must not count against the times of a scenario. It is a PTTL,
+        // which a restricted user may not send.
+        if (order.option("login").isEmpty()) {
+            locks.getLock("connect", plain.retryFor(Duration.ofSeconds(30))).remainTimeToLive();
+        }
+
+        return "ok with=timeout,retry_for,log,forever,db,resizable,takeover,login"
                 + (library == Library.LETTUCE ? ",no-queue" : "");
+    }
+
+    private AutoCloseable clientWithLogins(Order order, int[] ports) {
+        String name = order.option("sentinel").orElseThrow();
+        Login login = Login.parse(order.option("login").orElseThrow());
+        Login sentinelLogin = Login.parse(order.option("sentinel_login").orElseThrow());
+
+        if (library == Library.LETTUCE) {
+            var uri = RedisURI.builder().withSentinelMasterId(name).withAuthentication(login.user(), login.password());
+            for (int port : ports) {
+                var sentinel = RedisURI.Builder.redis("127.0.0.1", port)
+                        .withAuthentication(sentinelLogin.user(), sentinelLogin.password());
+                uri.withSentinel(sentinel.build());
+            }
+            return RedisClient.create(Library.NETTY, uri.build());
+        }
+
+        var sentinels = IntStream.of(ports).mapToObj(port -> new HostAndPort("127.0.0.1", port));
+        return RedisSentinelClient.builder()
+                .masterName(name)
+                .sentinels(sentinels.collect(Collectors.toSet()))
+                .clientConfig(login.forJedis())
+                .sentinelClientConfig(sentinelLogin.forJedis())
+                .build();
     }
 
     @SuppressWarnings("deprecation") // all versions have JedisPool
