@@ -33,6 +33,25 @@ func TestALockThatHasEndedIsNotRenewedAndIsReleasedOnce(t *testing.T) {
 	equal(t, commands.Load(), before)
 }
 
+func TestAFailedReleaseIsRetriedForTheTTLOfTheLastRefresh(t *testing.T) {
+	const firstTTL = 3 * time.Second
+
+	s, _ := setUp(t)
+	locker := redislock.NewWithConfig(s.Client, redislock.Config{RetryFor: -1})
+	lock, err := locker.Obtain(background, "k", firstTTL, nil)
+	ok(t, err)
+	ok(t, lock.Refresh(background, time.Hour, nil))
+
+	// The server refuses the release until well after the first TTL.
+	ok(t, s.ConfigSet(background, "min-replicas-to-write", "1").Err())
+	ok(t, lock.Release(background))
+	time.Sleep(firstTTL + 2*time.Second)
+	equal(t, s.Exists(background, "k").Val(), 1)
+
+	ok(t, s.ConfigSet(background, "min-replicas-to-write", "0").Err())
+	s.awaitFree(t, "k")
+}
+
 // extendedInBackground returns a lock for an hour that has to be renewed, since a renewal for ttl may still arrive.
 func (n *lateNetwork) extendedInBackground(t *testing.T, ttl time.Duration) *redislock.Lock {
 	n.keepsRenewal.Store(true)

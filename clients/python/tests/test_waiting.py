@@ -49,6 +49,23 @@ def test_the_connection_of_a_wait_is_used_again(front, proxy, one_server):
     assert len(proxy.links) <= 2
 
 
+@one_of_each
+def test_a_queued_session_lock_gets_a_short_lease_until_it_is_bound(front, proxy, one_server):
+    """If the waiter dies before it hears of its grant, no closed connection frees the lock."""
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    lock = front.lock(proxy.port, timeout=600, session=True)
+    waiter = front.start(lock.acquire)
+    front.until(lambda: one_server.waiters("orders:42"))
+
+    proxy.silence()
+    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+    assert one_server.admin.pttl("orders:42") <= 2000
+
+    proxy.cut()
+    assert front.result(waiter)
+    assert one_server.admin.pttl("orders:42") > 2000
+
+
 def test_a_circle_of_waiters_is_an_error_of_the_lock(one_server):
     """Owners that were chosen can wait for one another, and the server notices."""
     first, second = (redis.Redis(port=one_server.port) for _ in range(2))

@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -61,6 +62,35 @@ class FailoverTest extends Fixture {
         assertTrue(lease.isHeld());
 
         replica.call("CONFIG SET min-replicas-to-write 0");
+        until(() -> !lease.isHeld());
+    }
+
+    @Test
+    void aRenewedLeaseIsCheckedAfterASecondFailover() throws Exception {
+        server.call("CONFIG SET repl-diskless-sync-delay 0");
+        Server second = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
+
+        // The third server is a replica that never gets the lease, because its primary refuses to sync it.
+        Server third = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port, "masterauth wrong"));
+
+        var clients = Stream.of(server, second, third)
+                .map(member -> keep(library.client(member.url())))
+                .toList();
+        Locks group = keep(Locks.of(clients, Support.LONG));
+        Lease lease = group.acquire("k");
+        until(() -> second.has("k"));
+
+        server.kill();
+        second.call("REPLICAOF NO ONE");
+        lease.renew();
+        assertTrue(lease.isHeld());
+
+        second.kill();
+        third.call("REPLICAOF NO ONE");
+        assertFalse(third.has("k"));
+
+        // This request finds the third server long before the next renewal is due.
+        group.acquire("other").close();
         until(() -> !lease.isHeld());
     }
 
