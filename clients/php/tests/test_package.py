@@ -55,7 +55,8 @@ def test_the_readme_installs_and_runs(stack: ExitStack) -> None:
     output_of(HERE.parent / "archive.sh", dist)
 
     first, symfony = readme_block("I ship order"), readme_block("LockFactory")
-    program = f"require 'vendor/autoload.php'; {first} require 'Symfony/Component/Lock/autoload.php'; {symfony}"
+    # The test uses no registry, so symfony/lock comes from Debian.
+    program = f"{first} require 'Symfony/Component/Lock/autoload.php'; {symfony}"
 
     for number, steps in enumerate(readme_blocks("sh")):
         project = server.folder / f"project{number}"
@@ -66,5 +67,6 @@ def test_the_readme_installs_and_runs(stack: ExitStack) -> None:
         output_of("sh", "-ec", steps, folder=project, DIST=dist, CLONE=ROOT, **composer)
         assert not (project / "vendor/redislock/redislock").is_symlink()
 
-        printed = output_of("php", "-r", program.replace("6379", str(server.port)), folder=project)
+        (project / "first.php").write_text(program.replace("6379", str(server.port)))
+        printed = output_of("php", "first.php", folder=project)
         assert "I ship order 42 with the fencing token 1" in printed
