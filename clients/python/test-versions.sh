@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What THOROUGH=yes adds to test.sh: older libraries, the newest Python, the slow tests, and the two ways to install.
+# What THOROUGH=yes adds to test.sh: older libraries, other Pythons, the slow tests, and the two ways to install.
 # REDISLOCK_MODULE is the module to load, and the first of REDISLOCK_SERVERS is the server.
 set -euo pipefail
 target=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/python-versions
@@ -26,7 +26,8 @@ run_tests() {
 }
 
 echo "python: the newest libraries, and the package from a git URL"
-pip install --no-compile "git+file://$(git rev-parse --show-toplevel)@$(git rev-parse HEAD)#subdirectory=clients/python"
+from_git=$(grep -o 'pip install "git+[^"]*"' README.md)
+URL=file://$(git rev-parse --show-toplevel) bash -c "$from_git"
 run_tests -k 'test_released_examples and first_lock'
 pip uninstall --yes redislock
 
@@ -59,18 +60,33 @@ run_tests --numprocesses 4 --dist worksteal --override-ini "filterwarnings=$warn
     -m 'not slow' \
     -k 'not (test_django or test_redbeat or test_gevent or test_fakeredis or test_fastapi or test_matrix)'
 
-echo "python: the newest Python"
 if ! command -v micromamba >/dev/null; then
-    echo "NOT TESTED: the newest Python comes from conda-forge, which needs micromamba"
+    echo "NOT TESTED: the other Pythons come from conda-forge, which needs micromamba"
     [[ ${CI:-} != true ]]
     exit
 fi
 
-newest=$target-newest
-[[ -x $newest/bin/python ]] ||
-    micromamba create --quiet --yes --prefix "$newest" --override-channels --channel conda-forge python=3.15 pip
-export PATH=$newest/bin:$PATH
-pip install --no-compile 'pytest>=9,<10' 'redis>=8,<9' 'valkey>=6,<7'
-pip install --no-compile --no-deps --force-reinstall "$target"/dist/redislock-*.whl
+# Puts a Python from conda-forge first on the PATH, with the wheel and the libraries of its tests.
+use_python_from_conda() { # NAME CONDA_PACKAGE
+    local prefix=$target-$1
+
+    [[ -x $prefix/bin/python ]] ||
+        micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$2" pip
+    export PATH=$prefix/bin:$PATH
+
+    pip install --no-compile 'pytest>=9,<10' 'redis>=8,<9' 'valkey>=6,<7'
+    pip install --no-compile --no-deps --force-reinstall "$target"/dist/redislock-*.whl
+}
+
+echo "python: the oldest Python"
+use_python_from_conda oldest python=3.10
+run_tests -k 'test_documentation and test_readme'
+
+echo "python: without the GIL, which changes when an object is freed"
+use_python_from_conda free-threaded python-freethreading=3.14
+run_tests -k test_dropping
+
+echo "python: the newest Python"
+use_python_from_conda newest python=3.15
 # These depend most on the interpreter: its threads, tasks, forks, signals and shutdown.
 run_tests -m 'not slow' -k 'test_as_redis_py or test_leaving or test_one_object or test_programs or sent_to_a_thread'

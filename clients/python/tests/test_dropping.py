@@ -52,13 +52,14 @@ def logged_by(server: Server, body: str) -> str:
 
 @pytest.mark.usefixtures("without_garbage_collector", "lasting_thread_locals")
 def test_renewals_end_without_the_garbage_collector(one_server: Server, caplog: pytest.LogCaptureFixture) -> None:
-    kept = redislock.Lock(one_server.admin, "kept", ttl=3)
+    kept = redislock.Lock(one_server.admin, "kept")
     assert kept.acquire()
     assert redislock.Lock(one_server.admin, "forgotten", ttl=3).acquire()
 
     until(lambda: not one_server.holders("forgotten"))
 
     assert f"'forgotten' {WARNING}" in caplog.text
+    assert "'kept'" not in caplog.text
     assert kept.owned()
     kept.release()
 
