@@ -2,12 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use redislock_engine::{millis, validity};
-use tokio::time::timeout;
 
-use super::retries::{NodeFailure, Nodes, describe, majority_of, send};
+use super::retries::{NodeFailure, Nodes, describe, gather, majority_of, send};
 use crate::args::EXEC_NODE_TIMEOUT;
 use crate::client::Server;
 use crate::client::redis::{Cmd, cmd};
@@ -99,25 +96,23 @@ impl Change {
 
     /// Sends the command to the nodes concurrently, and records their answers.
     async fn attempt(self, servers: &[Server], command: &Cmd, states: &mut [NodeState]) {
-        let mut requests = FuturesUnordered::new();
-        let mut changed = 0;
+        let mut requests = Vec::new();
+        let mut changed_earlier = 0;
 
         for (server, state) in servers.iter().zip(states) {
             // A release is final. But a renewal is repeated at all nodes, so that the new TTL counts from this attempt.
             if self == Self::Release && matches!(state.answer, Some(Ok(_))) {
-                changed += usize::from(state.has_changed());
+                changed_earlier += usize::from(state.has_changed());
             } else {
                 requests.push(self.ask_node(server, command.clone(), state));
             }
         }
 
-        while changed < majority_of(servers)
-            && let Some(has_changed) = requests.next().await
-        {
-            changed += usize::from(has_changed);
-        }
-
-        let _ = timeout(self.time_for_minority(), requests.count()).await;
+        let has_majority = |results: &[bool]| {
+            changed_earlier + results.iter().filter(|has_changed| **has_changed).count()
+                >= majority_of(servers)
+        };
+        gather(requests, has_majority, self.time_for_minority()).await;
     }
 
     /// Returns whether the node has changed the lease.
@@ -136,7 +131,6 @@ impl Change {
     /// How long to wait for the other nodes after a majority has agreed.
     fn time_for_minority(self) -> Duration {
         match self {
-            // A node that hangs must not use up the new lease.
             Self::Renew { ttl } => EXEC_NODE_TIMEOUT.min(ttl / 4),
             // Each node gets its whole timeout, since one that misses the release keeps a stale lease.
             Self::Release => Duration::MAX,

@@ -78,8 +78,8 @@ pub(crate) async fn change_leases(
 
 /// Changes the lease that these names mean, and returns a moment before the request that has succeeded.
 ///
-/// The owner may be named without its label: see `query/owner_name.rs`. Looking that up waits for all nodes, and the lease
-/// could expire while one of them hangs. So it comes only after the name as it was typed has failed.
+/// The owner may be named without its label: see `query/owner_name.rs`. Looking that up costs time and the permission
+/// for LOCK.INFO. So it comes only after the name as it was typed has failed.
 async fn change_named_lease(
     nodes: &mut Nodes,
     key: &Name,

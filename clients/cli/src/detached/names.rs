@@ -3,9 +3,8 @@
 //! A node that is down knows no names. Without retries, the command would choose the wrong spelling, and report a lock as
 //! lost that is still held.
 
-use futures_util::future::join_all;
-
-use super::retries::{NodeFailure, Nodes, majority_of, send};
+use super::retries::{NodeFailure, Nodes, gather, majority_of, send};
+use crate::args::EXEC_NODE_TIMEOUT;
 use crate::args::name::Name;
 use crate::client::LockInfo;
 use crate::exit::Failure;
@@ -33,14 +32,21 @@ async fn lock_infos(nodes: &mut Nodes, key: &[u8]) -> Result<Vec<LockInfo>, Fail
     loop {
         let servers = nodes.servers_of(key);
         let requests = servers.iter().map(|server| send(server, query::lock_info(key)));
-        let answers: Vec<Result<Option<LockInfo>, NodeFailure>> = join_all(requests).await;
 
-        let failures = answers.iter().filter_map(|answer| answer.as_ref().err());
-        let transient: Vec<_> = failures.filter(|failure| failure.is_transient()).collect();
+        let has_majority = |answers: &[Result<Option<LockInfo>, NodeFailure>]| {
+            answers.len() - transient_failures(answers).len() >= majority_of(&servers)
+        };
+        let answers = gather(requests, has_majority, EXEC_NODE_TIMEOUT).await;
 
-        if servers.len() - transient.len() >= majority_of(&servers) {
+        if has_majority(&answers) {
             return Ok(answers.into_iter().flatten().flatten().collect());
         }
-        nodes.prepare_retry(&transient).await?;
+        nodes.prepare_retry(&transient_failures(&answers)).await?;
     }
+}
+
+fn transient_failures<T>(answers: &[Result<T, NodeFailure>]) -> Vec<&NodeFailure> {
+    let failures = answers.iter().filter_map(|answer| answer.as_ref().err());
+
+    failures.filter(|failure| failure.is_transient()).collect()
 }

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 use crate::client::redis::{Cmd, FromRedisValue, cmd};
@@ -15,8 +17,8 @@ const RETRY_BUDGET: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The library reports these mistakes in the configuration as an unreachable node. But waiting does not fix them.
-const SYMPTOMS_OF_MISTAKES: [&str; 3] =
-    ["invalid peer certificate", "received fatal alert", "knows no such service"];
+const SYMPTOMS_OF_MISTAKES: [&str; 4] =
+    ["invalid peer certificate", "received fatal alert", "knows no such service", "DB index is out of range"];
 
 /// The connections to all nodes, and the time that is left for retries.
 pub(super) struct Nodes {
@@ -94,6 +96,26 @@ pub(super) async fn send<T: FromRedisValue>(server: &Server, command: Cmd) -> Re
 
     let answer = query::send(server, command).await.map_err(|why| failed(Stage::Unanswered, why))?;
     answer.map_err(|refusal| failed(Stage::Refused, classify_refusal(refusal)))
+}
+
+/// Runs requests concurrently until their results are `enough`, and gives the other ones `extra_time`. So a node that hangs
+/// does not use up the lease. Returns the results in the order of their arrival.
+pub(super) async fn gather<T>(
+    requests: impl IntoIterator<Item: Future<Output = T>>,
+    enough: impl Fn(&[T]) -> bool,
+    extra_time: Duration,
+) -> Vec<T> {
+    let mut pending: FuturesUnordered<_> = requests.into_iter().collect();
+    let mut results = Vec::new();
+
+    while !enough(&results)
+        && let Some(result) = pending.next().await
+    {
+        results.push(result);
+    }
+
+    results.extend(pending.take_until(sleep(extra_time)).collect::<Vec<_>>().await);
+    results
 }
 
 pub(super) fn majority_of(servers: &[Server]) -> usize {

@@ -314,6 +314,18 @@ fn a_group_that_the_sentinels_do_not_know_is_not_retried() {
 }
 
 #[test]
+fn a_database_that_does_not_exist_is_not_retried() {
+    let server = server();
+    hold(&server, "job");
+    let link = Proxy::new(server.addr());
+
+    expect(&format!("redis://{}/99", link.addr()), RELEASE, 69);
+    assert!(link.connections() < 10, "{}", link.connections());
+
+    expect(&format!("redis://{}/0", link.addr()), RELEASE, 0);
+}
+
+#[test]
 fn a_signal_ends_the_retries() {
     concurrently([RENEW, RELEASE], |call| {
         let server = server();

@@ -108,11 +108,15 @@ fn renew_needs_a_majority_and_neither_acquires_nor_releases() {
 fn renew_does_not_wait_for_a_node_that_hangs() {
     let servers = servers(3);
     for server in &servers {
-        hold(server, "job");
+        hold(server, "job\tone");
     }
     servers[2].stop_signal();
 
-    expect(&urls(&servers), "renew k --owner job --ttl 20s --node-timeout 30s", 0);
+    // The escape makes it look the owner up first.
+    let call = r"renew k --owner job\tone --ttl 1m --node-timeout 1h";
+    let mut program = step(&urls(&servers), call).spawn().unwrap();
+
+    assert_eq!(end(&mut program), 0);
 }
 
 #[test]

@@ -98,6 +98,28 @@ async fn a_refusal_releases_what_the_request_itself_was_granted() {
     assert!(is_locked(&servers[0], "k") && is_locked(&servers[1], "k"));
 }
 
+/// The late grant must not pass for a part of the stale lease. Together they would block the lock.
+#[tokio::test]
+async fn a_stale_lease_and_a_late_grant_do_not_refuse_the_request() {
+    let servers = servers(3);
+    hold(&servers[0], "job");
+
+    let proxies = proxies(&servers);
+    let locker = locker_behind(&proxies);
+    caught_up(&locker).await;
+
+    proxies[1].freeze(true);
+    let recovery = async {
+        eventually("the first round is lost", || calls(&servers[2], "lock.release") > 0).await;
+        proxies[1].freeze(false);
+    };
+
+    let request = repeated_request(&locker);
+    let (outcome, ()) = tokio::join!(request.acquire_within(SOON), recovery);
+
+    assert!(outcome.is_ok(), "{outcome:?}");
+}
+
 #[tokio::test]
 async fn a_refusal_because_of_a_rival_still_releases_at_a_node_that_has_not_answered() {
     let servers = servers(3);

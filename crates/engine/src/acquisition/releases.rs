@@ -27,8 +27,7 @@ impl Acquisition {
 
             // A release names only the owner, so it would also end the lease of that owner's other user. Such a lease
             // can't be at a node that has granted our request, or has queued it.
-            let may_have_others_lease =
-                self.has_met_other_user_of_owner && !standing.has_lease() && !standing.has_queued;
+            let may_have_others_lease = self.is_owner_in_use && !standing.has_lease() && !standing.has_queued;
             if may_have_others_lease {
                 continue;
             }

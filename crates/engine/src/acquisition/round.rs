@@ -73,14 +73,24 @@ impl Acquisition {
             // An earlier request was granted, but its reply was lost. We don't know when that lease began, so renew it.
             (Vote::Held(_), At::Held) => self.request_vote(node, cx),
             // This may be an older lease of the same owner, in another mode. Release it, and then ask again.
-            (Vote::Held(_), At::Unsure) if !self.has_met_other_user_of_owner => self.release_at(node, cx),
+            (Vote::Held(_), At::Unsure) if !self.is_owner_in_use => self.release_at(node, cx),
             (vote, _) => {
-                self.has_met_other_user_of_owner |= matches!(vote, Vote::Held(_));
                 self.votes.set(node, vote);
+                self.check_whether_owner_is_in_use();
                 return self.count_votes(cx);
             }
         }
         None
+    }
+
+    /// A node may have this owner's lease because another process holds the lock, or because it has missed a release. In
+    /// the second case the other nodes grant, and our late grants must be released, or they would block the lock.
+    fn check_whether_owner_is_in_use(&mut self) {
+        let leases = self.votes.count(|vote| matches!(vote, Vote::Held(_)));
+
+        if leases > 0 {
+            self.is_owner_in_use = leases > self.votes.count(Vote::is_grant);
+        }
     }
 
     /// Ends the round if the votes so far decide it.
