@@ -122,6 +122,26 @@ def test_the_cli_holds_and_waits_through_a_failover(group: Group) -> None:
     assert refusals_in(group.administer("ACL", "LOG")) == set()
 
 
+def test_a_later_step_renews_and_releases_several_keys(group: Group) -> None:
+    step = User("step", "secret", "")
+    permissions = printed_permissions("one key or several")
+    group.primary.call("ACL", "SETUSER", step.name, "on", f">{step.password}", "~lock:*", *permissions)
+    url = group.url(step, printed_user("finder"))
+
+    # Without its label, the owner has to be looked up.
+    owner = "web-7/4121/backup/3f9a0c5e81d24b77"
+    keys = [KEY, "lock:archive"]
+    for key in keys:
+        group.primary.call("LOCK.ACQUIRE", key, f"{owner} nightly run", LONG)
+
+    output_of(start_cli(url, "renew", *keys, "--owner", owner, "--ttl", "1h"))
+    assert all(group.primary.call("PTTL", key) > LONG for key in keys)
+
+    output_of(start_cli(url, "release", *keys, "--owner", owner))
+    assert group.primary.call("EXISTS", *keys) == 0
+    assert refusals_in(group.primary.call("ACL", "LOG")) == set()
+
+
 def test_an_application_cannot_change_the_group(group: Group) -> None:
     hello = f"127.0.0.1,{group.replica.port},{'a' * 40},0,locks,127.0.0.1,{group.primary.port},0"
     changes = [
