@@ -62,24 +62,40 @@ impl Report {
     }
 }
 
+/// When the command gets SIGTERM if no further renewal succeeds, by the clock of [`now`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Deadlines {
+    /// The earlier one of [`Self::lease`] and the end of `--max-hold`.
+    pub(crate) command: Duration,
+    /// From then on, the lock counts as lost. This deadline still moves during the grace period after `--max-hold`.
+    pub(crate) lease: Duration,
+}
+
+impl Deadlines {
+    /// Terminates the command at once.
+    pub(crate) const PASSED: Self = Self { command: Duration::ZERO, lease: Duration::ZERO };
+}
+
 /// A message from redislock to the supervisor. Each one replaces all earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Instruction {
-    /// The command may run until this deadline, by the clock of [`now`]. A deadline in the past terminates it at once.
-    RunUntil(Duration),
+    /// The command may run until these deadlines.
+    RunUntil(Deadlines),
     /// The command has ended, and the processes that it left running need no lock.
     StopSupervising,
 }
 
 impl Instruction {
-    pub(crate) const SIZE: usize = 8;
+    pub(crate) const SIZE: usize = 16;
 
-    /// A deadline is sent as nanoseconds since the boot. No real one has this value.
-    const STOP_SUPERVISING: u64 = 1;
+    /// The deadlines are the two halves of one number, in nanoseconds since the boot. No real ones give this value.
+    const STOP_SUPERVISING: u128 = 1;
 
     pub(crate) fn to_bytes(self) -> [u8; Self::SIZE] {
+        let half = |deadline: Duration| deadline.as_nanos().min(u64::MAX.into());
+
         let number = match self {
-            Self::RunUntil(deadline) => u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX),
+            Self::RunUntil(Deadlines { command, lease }) => (half(command) << u64::BITS) | half(lease),
             Self::StopSupervising => Self::STOP_SUPERVISING,
         };
 
@@ -87,9 +103,12 @@ impl Instruction {
     }
 
     pub(crate) fn from_bytes(bytes: [u8; Self::SIZE]) -> Self {
-        match u64::from_ne_bytes(bytes) {
+        match u128::from_ne_bytes(bytes) {
             Self::STOP_SUPERVISING => Self::StopSupervising,
-            nanoseconds => Self::RunUntil(Duration::from_nanos(nanoseconds)),
+            number => Self::RunUntil(Deadlines {
+                command: Duration::from_nanos((number >> u64::BITS) as u64),
+                lease: Duration::from_nanos(number as u64),
+            }),
         }
     }
 }

@@ -4,6 +4,7 @@ mod certificate_files;
 mod cron;
 mod doctor;
 mod doctor_groups;
+mod grace;
 mod hints;
 mod hold_times;
 mod interruptions;
