@@ -10,6 +10,10 @@ const HINT: &str = "quotes and stray spaces";
 /// The locker and the doctor each open their own connections.
 const SUBCOMMANDS: [&str; 3] = ["exec -n -k k true", "list", "doctor"];
 
+/// The options that take a file with a secret. A key needs a certificate, for which any file will do here.
+const SECRET_OPTIONS: [&str; 3] =
+    ["--password-file", "--sentinel-password-file", "--cert password --key-file"];
+
 /// Runs the program with this content in the file `password`, and returns its status and its messages.
 #[track_caller]
 fn run(content: &str, arguments: &str, server: &Server) -> (i32, String) {
@@ -103,6 +107,40 @@ fn a_secret_in_place_of_its_file_name_is_not_shown() {
 
         let (status, messages) = run(SECRET, &format!("{option} ./mistyped list"), &server);
         assert!(status == 64 && messages.contains("./mistyped"), "{status} {messages}");
+    }
+}
+
+/// As with `/run/secrets/redis` in a container, if nothing is mounted there.
+#[test]
+fn a_path_is_shown_if_its_own_folder_is_missing_too() {
+    let server = server();
+    let folder = tempfile::tempdir().unwrap();
+    let absolute = format!("{}/secrets/redis", folder.path().display());
+
+    for option in SECRET_OPTIONS {
+        for path in [absolute.as_str(), "./secrets/redis", "../no-secrets/redis"] {
+            let (status, messages) = run(SECRET, &format!("{option} '{path}' list"), &server);
+
+            assert_eq!(status, 64, "{messages}");
+            assert!(messages.contains(&format!("{path}: No such file")), "{messages}");
+        }
+    }
+}
+
+#[test]
+fn a_name_that_may_be_a_secret_is_not_shown_and_the_message_says_why() {
+    let server = server();
+    let names = ["secrets/hunter2", "/Xk3p/9+w/hunter2==", "//hunter2", "hunter2/", "a/Xk3p/hunter2"];
+
+    for option in SECRET_OPTIONS {
+        for name in names {
+            let (status, _, told) =
+                shell(&format!("mkdir a; touch password; redislock {option} {name} list"), &server);
+
+            assert_eq!(status, 64, "{told}");
+            assert!(!told.contains(SECRET), "{told}");
+            assert!(told.contains("Check the path. It is not shown, because"), "{told}");
+        }
     }
 }
 
