@@ -1,21 +1,25 @@
 //! An interrupted job keeps its lock for its programs, but not forever for its daemons and background helpers.
 //! `overlaps.rs` has the table of the usual cases.
 
+use std::process::Command;
+
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGTERM, SIGUSR1};
-use tempfile::tempdir;
+use tempfile::{TempDir, tempdir};
 
 use crate::support::slow_job::{Caller, SCRIPT, START_DAEMON, SlowJob};
 use crate::support::*;
 
-/// Starts a daemon as daemon(3) does. A shell can't do that, because `setsid` is a program of its own.
-const FORK_DAEMON: &str = r#"python3 -c '
-import os, time
-if os.fork() == 0:
-    os.setsid()
-    print(os.getpid(), file=open("daemon.pid", "w"), flush=True)
-    while os.path.exists("program"):
-        time.sleep(0.2)
-'"#;
+/// Compiles `support/forking.c`, and returns the program's path, quoted for a shell. Rust needs that compiler to link.
+fn compile_forking_program(dir: &TempDir) -> String {
+    let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tool/support/forking.c");
+    let program = dir.path().join("forking");
+
+    let output = Command::new(compiler).arg(source).arg("-o").arg(&program).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    format!("'{}'", program.display())
+}
 
 /// The interruptions that don't tell a daemon to stop.
 #[derive(Clone, Copy, Debug)]
@@ -125,9 +129,12 @@ fn a_daemon_that_a_start_script_has_left_under_nohup_does_not_keep_the_lock() {
 
 #[test]
 fn a_daemon_that_the_cleanup_starts_does_not_keep_the_lock() {
+    let dir = tempdir().unwrap();
+    let forking = compile_forking_program(&dir);
+
     concurrently([SIGTERM, SIGINT, SIGHUP], |signal| {
         // The pause lets redislock finish passing the signal on.
-        let cleanup = format!("cleanup() {{ sleep 1; {FORK_DAEMON}; exit 1; }}");
+        let cleanup = format!("cleanup() {{ sleep 1; {forking} daemon; exit 1; }}");
         let script = format!("{cleanup}; trap cleanup TERM INT HUP; env --default-signal sh program & wait");
         let mut job = start_job("", &script);
 
@@ -335,19 +342,9 @@ fn a_program_in_the_foreground_is_no_helper_just_because_its_parent_ignores_sigi
 /// The worker looks like a daemon that a cleanup has started, but the job was not shutting down.
 #[test]
 fn a_worker_keeps_the_lock_if_its_parent_is_killed_long_after_a_reload() {
-    let parent = r#"exec python3 -c '
-import os, signal, time
-signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
-print(os.getpid(), file=open("program.pid", "w"), flush=True)
-signal.sigwait([signal.SIGHUP])
-time.sleep(1)
-if os.fork() == 0:
-    os.setsid()
-    print(os.getpid(), file=open("helper.pid", "w"), flush=True)
-while os.path.exists("program"):
-    time.sleep(0.2)
-'"#;
-    let mut job = SlowJob::start(Caller::Group(""), "", parent);
+    let dir = tempdir().unwrap();
+    let parent = format!("exec {} reload", compile_forking_program(&dir));
+    let mut job = SlowJob::start(Caller::Group(""), "", &parent);
 
     job.signal_leader(SIGHUP);
     let worker = job.wait_for_helper();
