@@ -109,8 +109,11 @@ fn a_try_gives_up_after_two_checks_in_a_row_without_progress() {
     let mut call = Call::start(&coordinator, Duration::ZERO);
     call.assert_waits_after_a_check();
 
-    // The second check sees this grant, so the count begins again.
-    let _guard = coordinator.runtime.block_on(burst.join_next()).unwrap().unwrap().unwrap();
+    // The second check sees these grants, so the count begins again. One would not do: the first attempt has timed out
+    // while the runtime stood still. Its late vote can still grant the lock, but is no progress.
+    for _ in 0..3 {
+        let _guard = coordinator.runtime.block_on(burst.join_next()).unwrap().unwrap().unwrap();
+    }
     call.assert_waits_after_a_check();
 
     call.assert_waits_after_a_check();
