@@ -112,3 +112,19 @@ fn dropping_the_last_handle_waits_for_a_slow_release() {
 
     assert!(!is_locked(&server, "k"));
 }
+
+#[test]
+fn dropping_a_guard_that_has_outlived_its_locker_waits_for_a_slow_release() {
+    let server = server();
+    let proxy = Proxy::new(server.addr());
+    let locker = Locker::new(builder([]).node(proxy.url()).node_timeout(SOON)).unwrap();
+    let guard = locker.acquire(&locker.lock("k").ttl(ms(600_000))).unwrap();
+
+    drop(locker);
+    assert!(is_locked(&server, "k"));
+
+    proxy.delay_requests(BRIEFLY);
+    drop(guard);
+
+    assert!(!is_locked(&server, "k"));
+}
