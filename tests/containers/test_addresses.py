@@ -136,8 +136,14 @@ class Group:
 
         return self.second.run(TOOL, "--node", url, "--node-timeout", "30s", *arguments)
 
-    def doctor(self) -> Outcome:
-        return self.redislock("doctor", "--ttl", "1m")
+    def doctor(self, *options: str) -> Outcome:
+        return self.redislock("doctor", "--ttl", "1m", *options)
+
+    def satisfies_the_doctor(self) -> bool:
+        """The slow Sentinels here need a TTL above the manual's quarantine-time, so that advice is expected."""
+        outcome = self.doctor("--json")
+
+        return outcome.status == 0 and all('"rule":"long-leases"' in line for line in outcome.output.splitlines())
 
     def script(self, machine: Machine, name: str, *arguments: str, **variables: str) -> Outcome:
         """Runs a shipped script with the variables of the systemd drop-in. IPv6 addresses stand in brackets."""
@@ -163,7 +169,7 @@ def test_the_setup_grants_locks_and_the_doctor_needs_no_ports(setup: Group) -> N
     assert setup.redislock("exec", "--wait", "60s", "--key", "lock:k", "echo", "ran") == Outcome(0, "ran\n")
 
     # The Sentinels take a moment to learn of each other.
-    until(lambda: setup.doctor() == Outcome(0, ""), pause=1)
+    until(setup.satisfies_the_doctor, pause=1)
 
     setup.last.sentinel.kill()
     setup.last.sentinel.wait()
