@@ -25,7 +25,7 @@ def check_with(copy: Path, file: str, line: str) -> subprocess.CompletedProcess[
     ("file", "line"),
     [
         ("top/view.rs", "use crate::inspect::glob;"),
-        ("detached.rs", "use crate::{exec::tree, query};"),
+        ("detached/mod.rs", "use crate::{exec::tree, query};"),
         ("doctor/mod.rs", "use super::top;"),
         ("query/peers.rs", "use crate::exec::process::Process;"),
     ],
