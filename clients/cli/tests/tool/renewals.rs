@@ -1,6 +1,6 @@
 //! `redislock renew`.
 
-use redislock_testkit::{Cluster, Holder, Proxy, Version, cmd};
+use redislock_testkit::{Cluster, Holder, Proxy, Reply, Version, cmd};
 
 use crate::support::steps::*;
 use crate::support::*;
@@ -137,9 +137,12 @@ fn renew_does_not_reclaim_a_lease_in_a_quarantine() {
     let with_replicas = || settings().module_args(["replicas", "1", "quarantine-time", "600000"]).save();
     let primary = with_replicas().start();
     let _replica = with_replicas().replica_of(&primary).start();
+
+    // The reply is NOREPLICAS until the quarantine has begun, which is a moment after the replica has come online.
     let end_quarantine = || {
-        wait_until("the primary has a majority", || primary.info("lock_replicas_online") == "1");
-        primary.connect().run("LOCK.QUARANTINE END");
+        wait_until("the quarantine is ended", || {
+            primary.connect().run("LOCK.QUARANTINE END") == Reply::Int(1)
+        });
     };
 
     end_quarantine();
@@ -147,7 +150,7 @@ fn renew_does_not_reclaim_a_lease_in_a_quarantine() {
 
     primary.terminate();
     primary.restart();
-    wait_until("the primary has a majority", || primary.info("lock_replicas_online") == "1");
+    wait_until("the primary has a majority", || primary.info("lock_majority") == "1");
 
     assert!(expect(&primary.url(), RENEW, 69).contains("QUARANTINE"));
     assert!(!is_renewed(&primary));
