@@ -132,7 +132,7 @@ impl Change {
     fn time_for_minority(self) -> Duration {
         match self {
             Self::Renew { ttl } => EXEC_NODE_TIMEOUT.min(ttl / 4),
-            // Each node gets its whole timeout, since one that misses the release keeps a stale lease.
+            // Each node gets its whole timeout, since a node that misses the release keeps a stale lease.
             Self::Release => Duration::MAX,
         }
     }
