@@ -25,10 +25,16 @@ impl Name {
 
     /// The bytes that the user means. A backslash may belong to the name, as in `jobs\nightly`. So escapes count only
     /// if the servers don't know the name as it was typed.
-    pub(crate) async fn resolve(&self, is_known: impl AsyncFnOnce(&[u8]) -> bool) -> Vec<u8> {
+    ///
+    /// # Errors
+    /// That of `is_known`, which is called only if the name has escapes.
+    pub(crate) async fn resolve<E>(
+        &self,
+        is_known: impl AsyncFnOnce(&[u8]) -> Result<bool, E>,
+    ) -> Result<Vec<u8>, E> {
         match self.unescaped() {
-            Some(bytes) if !is_known(&self.typed).await => bytes,
-            _ => self.typed.clone(),
+            Some(bytes) if !is_known(&self.typed).await? => Ok(bytes),
+            _ => Ok(self.typed.clone()),
         }
     }
 

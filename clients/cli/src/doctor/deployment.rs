@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::facts::Facts;
 use super::finding::Finding;
 use super::{clocks, failover};
+use crate::client::majority_of;
 
 /// The first version of the module that reads weighted locks.
 const FIRST_VERSION_WITH_PERMITS: u32 = 500;
@@ -54,14 +55,14 @@ fn even_node_count(servers: &[Facts], nodes: usize) -> Option<Finding> {
     }
 
     let first = servers.iter().find(|server| server.is_node)?;
-    let lost = nodes / 2 - 1;
+    let majority = majority_of(nodes);
+    let lost = nodes - majority;
     let fewer = nodes - 1;
 
     let why = format!(
-        "A majority of {nodes} nodes is {} of them, so locks survive the loss of {lost}. That is no better than with \
-         {fewer} nodes, so remove one or add one. All clients must use the same list of nodes, so change it as \
-         docs/redlock.md describes.",
-        nodes / 2 + 1
+        "A majority of {nodes} nodes is {majority} of them, so locks survive the loss of {lost}. That is no better than \
+         with {fewer} nodes, so remove one or add one. All clients must use the same list of nodes, so change it as \
+         docs/redlock.md describes."
     );
     Some(first.finding("even", format!("the number of nodes is even: {nodes}"), why, Vec::new()))
 }

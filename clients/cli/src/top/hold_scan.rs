@@ -7,7 +7,8 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use super::view::Hold;
-use crate::client::{LockInfo, Server, Vote};
+use crate::client::{Server, Vote};
+use crate::query::holders::Holders;
 use crate::query::{self, Answer, LockScan, decode};
 
 /// How many holds, queues or waiters `top` keeps of each server. That is more than a terminal shows.
@@ -102,9 +103,8 @@ async fn fetch_holds(server: &Server, keys: &[Vec<u8>]) -> Result<Answer<Vec<Hol
     let mut holds = Vec::new();
 
     for (key, reply) in keys.iter().zip(&replies) {
-        let holders = match decode::<Option<LockInfo>>(reply) {
-            Ok(Some(lock)) => lock.holders,
-            Ok(None) => continue,
+        let holders = match decode::<Holders>(reply) {
+            Ok(holders) => holders.leases,
             Err(refusal) => return Ok(Err(refusal)),
         };
         holds.extend(holders.into_iter().map(|holder| Hold { db, key: key.clone(), holder }));
