@@ -3,13 +3,14 @@
 //! A node that is down knows no names. Without retries, the command would choose the wrong spelling, and report a lock as
 //! lost that is still held.
 
-use super::retries::{NodeFailure, Nodes, gather, send};
+use super::requests::{NodeFailure, gather, read_holders};
+use super::retries::Nodes;
 use crate::args::EXEC_NODE_TIMEOUT;
 use crate::args::name::Name;
-use crate::client::majority_of;
+use crate::client::{Server, majority_of};
 use crate::exit::Failure;
 use crate::query::holders::Holders;
-use crate::query::{self, owner_name};
+use crate::query::owner_name;
 
 /// Returns the key that a typed name means. The nodes are asked only if the name has escapes.
 pub(super) async fn resolve_key(nodes: &mut Nodes, name: &Name) -> Result<Vec<u8>, Failure> {
@@ -33,7 +34,7 @@ pub(super) async fn resolve_owner(nodes: &mut Nodes, key: &[u8], name: &Name) ->
 async fn holders_at_nodes(nodes: &mut Nodes, key: &[u8]) -> Result<Vec<Holders>, Failure> {
     loop {
         let servers = nodes.servers_of(key);
-        let requests = servers.iter().map(|server| send(server, query::lock_info(key)));
+        let requests = servers.iter().map(|server| holders_at(server, key));
 
         let has_majority = |answers: &[Result<Holders, NodeFailure>]| {
             answers.len() - transient_failures(answers).len() >= majority_of(servers.len())
@@ -45,6 +46,10 @@ async fn holders_at_nodes(nodes: &mut Nodes, key: &[u8]) -> Result<Vec<Holders>,
         }
         nodes.prepare_retry(&transient_failures(&answers)).await?;
     }
+}
+
+async fn holders_at(server: &Server, key: &[u8]) -> Result<Holders, NodeFailure> {
+    read_holders(server, key).await?.map_err(|error| NodeFailure::refused(server, error))
 }
 
 fn transient_failures<T>(answers: &[Result<T, NodeFailure>]) -> Vec<&NodeFailure> {

@@ -1,6 +1,7 @@
 //! The tests of the program `redislock`. They are one test program, because each one takes long to link.
 
 mod certificate_files;
+mod chosen_owners;
 mod cron;
 mod doctor;
 mod doctor_groups;
@@ -20,12 +21,18 @@ mod password_files;
 mod passwords;
 mod pipelines;
 mod program;
+mod quarantines;
+mod refusals;
 mod released;
 mod renewals;
 mod secured;
+mod single_signals;
 mod slow_servers;
 mod spellings;
 mod stalls;
+mod statuses;
 mod support;
 mod top;
+mod unanswered_releases;
 mod usage;
+mod workflows;

@@ -1,6 +1,7 @@
 //! Servers, the program, and a terminal, for the tests of this package.
 
 pub(crate) mod diagnosis;
+pub(crate) mod faults;
 pub(crate) mod slow_job;
 pub(crate) mod steps;
 mod terminal;

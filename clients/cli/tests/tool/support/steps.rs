@@ -17,6 +17,13 @@ pub(crate) fn hold(server: &Server, owner: &str) -> i64 {
     cmd!(server.connect(), "LOCK.ACQUIRE", "k", owner, FIRST_TTL).int()
 }
 
+/// Lets a lease of `job` on the key `k` expire while `rival` waits for it. Returns the rival's token.
+pub(crate) fn lose_to_rival(server: &Server) -> i64 {
+    cmd!(server.connect(), "LOCK.ACQUIRE", "k", "job", 200).int();
+
+    cmd!(server.connect(), "LOCK.ACQUIRE", "k", "rival", FIRST_TTL, "WAIT", 20_000).int()
+}
+
 pub(crate) fn holder(server: &Server) -> Holder {
     Holder::of(&mut server.connect(), "k")
 }

@@ -1,5 +1,8 @@
 //! Waits for the lock of `exec` or `acquire`, and shows the progress.
 
+mod chosen_owner;
+mod refusal;
+
 use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
@@ -9,8 +12,8 @@ use nix::sys::signal::{Signal, raise};
 use tokio::time::sleep;
 
 use crate::args::{Args, Request, Wait};
-use crate::client::{Client, Lock};
-use crate::exit::{End, Failure};
+use crate::client::{Client, Error, Lock};
+use crate::exit::{End, Failure, NOT_GRANTED};
 use crate::output::Output;
 use crate::signals::Signals;
 
@@ -68,11 +71,50 @@ async fn warn_of_misconfigured_nodes(client: &Client, request: &Request, output:
 async fn acquire(client: &Client, request: &Request, args: &Args) -> Result<Lock, Failure> {
     let waits = !matches!(request.wait(), Wait::UpTo(Duration::ZERO));
 
-    tokio::select! {
+    let result = tokio::select! {
         biased;
-        lock = client.acquire(request, args) => lock,
+        result = request_lock(client, request, args) => result,
         never = show_wait(client, request, args.output()), if waits => match never {},
+    };
+
+    result.map_err(|failure| with_conflict_status(failure, request, args.output()))
+}
+
+async fn request_lock(client: &Client, request: &Request, args: &Args) -> Result<Lock, Failure> {
+    // Nobody else has a generated owner.
+    let wait = match &request.owner {
+        Some(owner) => chosen_owner::check(client, &request.keys, owner, request.wait()).await?,
+        None => request.wait(),
+    };
+
+    let error = match client.acquire(request, wait, args).await {
+        Ok(lock) => return Ok(lock),
+        Err(error) => error,
+    };
+
+    let is_held_by_others = matches!(error, Error::Refused { .. } | Error::TimedOut { .. });
+    let mut failure = Failure::from(error);
+
+    if is_held_by_others
+        && args.output().reports(request.conflict_exit_code)
+        && let Some(holders) = refusal::name_holders(client, &request.keys).await
+    {
+        failure.message = format!("{}. Held by {holders}", failure.message);
     }
+
+    Err(failure)
+}
+
+/// If the lock was not granted, this names its keys, and applies `--conflict-exit-code`.
+fn with_conflict_status(failure: Failure, request: &Request, output: Output) -> Failure {
+    if failure.code != NOT_GRANTED {
+        return failure;
+    }
+
+    // In JSON, a key has the same escapes in every event.
+    let keys = if output.is_json() { request.ascii_keys().join(" ") } else { request.shown_keys() };
+
+    Failure::new(request.conflict_exit_code, format!("{keys}: {}", failure.message))
 }
 
 /// Prints a warning if too few servers answer. Once enough do, it shows a spinner until this future is dropped.
