@@ -24,6 +24,7 @@ mod program;
 mod quarantines;
 mod refusals;
 mod released;
+mod removed_shards;
 mod renewals;
 mod secured;
 mod single_signals;

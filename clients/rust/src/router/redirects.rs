@@ -9,6 +9,7 @@ use std::mem::take;
 use redis::Value;
 
 use super::Router;
+use super::errors::has_code;
 use super::message::{Payload, RequestId};
 use super::slots::Redirect;
 
@@ -32,6 +33,11 @@ impl Router {
         // Drop the replies to the ASKING before each command.
         if request.message.needs_asking {
             replies = replies.into_iter().skip(1).step_by(2).collect();
+        }
+
+        // A server that has been removed from its cluster no longer knows where its slots have gone, so it can't redirect.
+        if replies.iter().any(|reply| has_code(reply, "CLUSTERDOWN")) {
+            self.servers.refresh_slots_soon(server, &mut self.cx);
         }
 
         let redirect = match replies.iter().find_map(Redirect::parse) {

@@ -1,7 +1,7 @@
 //! Maps a cluster's hash slots to its primaries, so that most requests need no redirection.
 //!
-//! The table comes from `CLUSTER SLOTS`. It is read before the first request, after a redirection, and while a server may
-//! have failed.
+//! The table comes from `CLUSTER SLOTS`. It is read before the first request, after a redirection or `CLUSTERDOWN`, and
+//! while a server may have failed.
 
 use std::mem::take;
 use std::time::Duration;
