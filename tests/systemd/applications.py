@@ -30,8 +30,9 @@ class Application:
         """The host that has acknowledged the latest write."""
 
     def _find_primary(self) -> Host:
-        question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks"]
-        address, _ = ask(next(self._sentinels), *question, port=SENTINEL, timeout=1)
+        sentinel = next(self._sentinels)
+        question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", sentinel.group_name]
+        address, _ = ask(sentinel, *question, port=SENTINEL, timeout=1)
 
         return next(host for host in self._group.hosts if host.address == address)
 

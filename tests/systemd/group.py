@@ -59,7 +59,7 @@ def primary_among(hosts: list[Host]) -> Host:
 
 
 def sentinel_knows_group(host: Host, primary: Host) -> bool:
-    reply = ask(host, "SENTINEL", "MASTER", "locks", port=SENTINEL)
+    reply = ask(host, "SENTINEL", "MASTER", host.group_name, port=SENTINEL)
     view = dict(zip(reply[::2], reply[1::2], strict=True))
     expected = {"ip": primary.address, "flags": "master", "num-slaves": "2", "num-other-sentinels": "2"}
 

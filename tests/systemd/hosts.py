@@ -13,6 +13,9 @@ from kit.waiting import until
 TIMEOUT = 240
 """The seconds that any step may take."""
 
+GROUP_NAMES = {"redis": "locks", "valkey": "shop"}
+"""Each test runs once with the manual's name for the group, and once with another one."""
+
 CLONE_NEWNET = 0x4000_0000
 UNUSED_UNITS = ["getty.target", "timers.target", "systemd-logind.service", "ldconfig.service"]
 """They would only slow each boot."""
@@ -37,12 +40,16 @@ def enter_new_network() -> None:
 
 
 class Host:
-    """A machine with the packages of `family`, redis or valkey. Its disk is a layer in memory above the image."""
+    """A machine with the packages of `family`, redis or valkey. Its disk is a layer in memory above the image.
+
+    `group_name` is the Sentinels' name for its group.
+    """
 
     def __init__(self, family: str, number: int, folder: Path) -> None:
         machine_id = uuid.uuid4().hex
 
         self.family = family
+        self.group_name = GROUP_NAMES[family]
         self.address = f"10.0.0.{number}"
         self._name = f"host{number}-{machine_id[:8]}"
         self._image = TARGET / "systemd" / family

@@ -126,7 +126,8 @@ def test_the_hook_finds_a_server_that_does_not_listen_on_loopback(stopped_group:
 def test_the_setup_of_the_manual_is_sound(group: Group) -> None:
     host = group.primary()
 
-    assert host.run(manual.block("setups.md", "REDISCLI_AUTH")) == ""
+    assert host.run(manual.for_group(host, manual.block("setups.md", "REDISCLI_AUTH"))) == ""
+    assert manual.is_drop_in_listed(host)
     with pytest.raises(ServerError, match="NOAUTH"):
         ping_sentinel_without_password(host)
 

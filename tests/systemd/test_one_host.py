@@ -16,7 +16,7 @@ def test_a_reboot_and_a_crash_of_the_primary(group: Group) -> None:
     # The host's Sentinel has run for long enough to see the switch.
     crashed = group.primary()
     assert crashed is not rebooted
-    assert f"sentinel monitor locks {crashed.address} " in saved_by_sentinel
+    assert f"sentinel monitor {crashed.group_name} {crashed.address} " in saved_by_sentinel
 
     with writing(group) as application:
         with keeping_a_lock(group):
