@@ -15,11 +15,12 @@ from kit.waiting import until
 
 CONFIGURATION_KEYS = {"Bitnami without Sentinel": "commonConfiguration", "valkey-helm": "valkeyConfig"}
 TEN_MINUTES = 600_000
+BITNAMIS_DEFAULT = 'appendonly yes\nsave ""'
 
 
-def configuration(chart: str) -> str:
+def configuration(chart: str, key: str) -> str:
     (snippet,) = re.findall(f"```yaml\n# {chart}\n(.*?)```", (ROOT / "docs/charts.md").read_text(), re.DOTALL)
-    return re.sub(r"\S+/libredislock.so", str(MODULE), yaml.safe_load(snippet)[CONFIGURATION_KEYS[chart]])
+    return re.sub(r"\S+/libredislock.so", str(MODULE), yaml.safe_load(snippet)[key])
 
 
 def await_sync(replica: Server) -> None:
@@ -29,7 +30,7 @@ def await_sync(replica: Server) -> None:
 @pytest.fixture(params=CONFIGURATION_KEYS)
 def servers(request: pytest.FixtureRequest) -> Iterator[list[Server]]:
     """A primary on which Anna holds a lock, and its two replicas."""
-    config = configuration(request.param)
+    config = configuration(request.param, CONFIGURATION_KEYS[request.param])
 
     with ExitStack() as cleanup:
         primary = cleanup.enter_context(Server(config=config, module=None))
@@ -60,6 +61,21 @@ def test_a_restarted_primary_grants_at_once(servers: list[Server], end: Callable
     assert primary.call("LOCK.ACQUIRE", "held", "ben", TEN_MINUTES) is None
     assert primary.call("LOCK.RENEW", "held", "anna", TEN_MINUTES)
     assert primary.call("GET", "customer") == "1"
+
+
+@pytest.mark.parametrize("chart", ["Bitnami with Sentinel", "Bitnami without Sentinel"])
+def test_bitnamis_values_keep_the_data_of_an_installation(chart: str) -> None:
+    with Server(config=BITNAMIS_DEFAULT, module=None) as server:
+        server.call("SET", "customer", 1)
+        server.stop()
+
+        # A value replaces the chart's default as a whole.
+        values = configuration(chart, "commonConfiguration")
+        server.file.write_text(server.file.read_text().replace(BITNAMIS_DEFAULT, values))
+        server.start()
+
+        assert "lock_held" in server.info()
+        assert server.call("GET", "customer") == "1"
 
 
 def test_a_primary_without_its_volume_begins_a_quarantine(servers: list[Server]) -> None:
