@@ -7,16 +7,17 @@
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use redislock_engine::Votes;
 use tokio::time::{sleep, timeout};
 
 use crate::args::Wait;
-use crate::client::{Client, Error, Owner, Server, Vote};
+use crate::client::redis::cmd;
+use crate::client::{Client, Error, Server, Vote};
 use crate::exit::{Failure, UNAVAILABLE};
-use crate::query::classify_refusal;
 use crate::query::holders::Holders;
+use crate::query::{self, Fields, classify_refusal};
 
 /// `--nonblock` outlasts an outage of this length, as the library's request does.
 const NONBLOCKING_LIMIT: Duration = Duration::from_secs(5);
@@ -36,7 +37,6 @@ pub(super) async fn check(
     owner: &str,
     wait: Wait,
 ) -> Result<Wait, Failure> {
-    let owner = Owner::new(owner)?;
     let limit = match wait {
         Wait::Forever => Duration::MAX,
         Wait::UpTo(Duration::ZERO) => NONBLOCKING_LIMIT,
@@ -110,11 +110,30 @@ async fn ask_until_decided(
 
 /// Returns [`Vote::Held`] if the owner has a lease at this node, [`Vote::Refused`] if it has none, or the node's failure.
 async fn vote_of(server: &Server, key: &[u8], owner: &[u8]) -> Vote {
-    match Holders::read(server, key).await {
+    let (answer, is_replica) = join(Holders::read(server, key), is_replica(server)).await;
+
+    let vote = match answer {
         Ok(Ok(holders)) => holders.lease_of(owner).map_or(Vote::Refused, |lease| Vote::Held(lease.fence)),
         Ok(Err(error)) => classify_refusal(error),
-        Err(why) => why,
+        Err(why) => return why,
+    };
+
+    if !is_replica || matches!(vote, Vote::Rejected(_)) {
+        return vote;
     }
+
+    // A replica answers LOCK.INFO, but its locks may be outdated. The address may lead to the new primary by now, so the
+    // next question needs a new connection. No lock depends on this one yet.
+    let _ = server.ask(&[cmd("QUIT")]).await;
+
+    Vote::Unreachable("READONLY this server is a replica".to_owned())
+}
+
+/// Unlike ROLE, HELLO needs no ACL permission. Without arguments, it does not change the connection.
+async fn is_replica(server: &Server) -> bool {
+    let Ok(Ok(hello)) = query::send::<Fields>(server, cmd("HELLO")).await else { return false };
+
+    hello.get::<String>("role").is_some_and(|role| role == "replica")
 }
 
 /// Whether a majority has answered, and the owner can't have a majority, whatever the other nodes would say. So a stale

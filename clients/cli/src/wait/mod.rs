@@ -83,7 +83,11 @@ async fn acquire(client: &Client, request: &Request, args: &Args) -> Result<Lock
 async fn request_lock(client: &Client, request: &Request, args: &Args) -> Result<Lock, Failure> {
     // Nobody else has a generated owner.
     let wait = match &request.owner {
-        Some(owner) => chosen_owner::check(client, &request.keys, owner, request.wait()).await?,
+        Some(owner) => {
+            // The check can wait for the servers, which must not hide a mistake.
+            client.validate(request, args)?;
+            chosen_owner::check(client, &request.keys, owner, request.wait()).await?
+        }
         None => request.wait(),
     };
 
