@@ -3,7 +3,7 @@
   <parent>
     <groupId>redislock</groupId>
     <artifactId>redislock-parent</artifactId>
-    <version>0.9.6</version>
+    <version>0.9.7</version>
   </parent>
   <artifactId>redislock-tests</artifactId>
   <name>redislock tests</name>
