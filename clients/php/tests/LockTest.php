@@ -17,6 +17,9 @@ use Redislock\ServerError;
 /** What the shared suite in tests/clients does not cover. */
 final class LockTest extends ServerTestCase
 {
+    /** In microseconds. On the server, a lease of 2 seconds can last a millisecond longer. */
+    private const SHORT_LEASE_OVER = 2_010_000;
+
     public function testRunNestsAndReleasesHoweverTheWorkEnds(): void
     {
         $lock = $this->locks->lock('k');
@@ -114,7 +117,7 @@ final class LockTest extends ServerTestCase
         $lock->run(fn () => (clone $lock)->acquire(0));
 
         $lock->acquire();
-        sleep(2);
+        usleep(self::SHORT_LEASE_OVER);
         $this->assertFalse($lock->release());
 
         $lock->acquire();
@@ -132,7 +135,7 @@ final class LockTest extends ServerTestCase
         $meanwhile = [
             'released' => fn () => null,
             'lost' => fn () => $this->server->del('k'),
-            'expired' => fn () => sleep(2),
+            'expired' => fn () => usleep(self::SHORT_LEASE_OVER),
         ];
 
         foreach ($meanwhile as $expected => $step) {
