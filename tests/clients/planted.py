@@ -21,10 +21,14 @@ FAULTS = tomllib.loads((HERE / "planted.toml").read_text())
 CONCURRENT_RUNS = 10
 
 DRIVER_THAT_ENDS_THE_SERVER = """
-import socket, sys
+import contextlib, socket, sys
 
 number, _connect, port = input().split()
-socket.create_connection(("127.0.0.1", int(port))).sendall(b"SHUTDOWN NOSAVE\\r\\n")
+
+# The suite starts several drivers for one server, so another one may have ended it already.
+with contextlib.suppress(ConnectionError):
+    socket.create_connection(("127.0.0.1", int(port))).sendall(b"SHUTDOWN NOSAVE\\r\\n")
+
 print(number, "ok", flush=True)
 sys.stdin.read()
 """
