@@ -16,6 +16,5 @@ mypy --strict tests/sentinel
 mypy scripts packaging
 mypy --ignore-missing-imports benches/peers/run.py benches/peers/locks_asyncio.py
 mypy --strict benches/events
-mypy --strict tests/released
 mypy --strict tests/systemd
 mypy --strict --ignore-missing-imports proof

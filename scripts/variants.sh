@@ -33,6 +33,9 @@ while read -r -u 3 release commit; do
     keep "$release"
 done 3< <(grep -v '^#' scripts/releases.txt)
 
+read -r last_release _ < <(tail -n 1 scripts/releases.txt)
+ln --symbolic --force "$last_release" "$variants/last_release"
+
 git ls-files -z --cached --others --exclude-standard | tar --create --null --ignore-failed-read --files-from - | unpack patched
 cd "$copy"
 # A test program looks for the servers beside its own source.

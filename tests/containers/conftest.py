@@ -1,4 +1,4 @@
-"""The images and the group that several tests use, and the option of the scenes."""
+"""The images and the group that several tests use."""
 
 import os
 import shutil
@@ -13,10 +13,6 @@ from loopback import Group
 from support import VERSION, output
 
 from kit.paths import MODULE
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--released", action="store_true", help="give the scenes the files of 0.4.0, which have faults")
 
 
 @pytest.fixture

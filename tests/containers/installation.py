@@ -17,13 +17,11 @@ from standin.kubectl import Kubectl
 from standin.pod import Pod
 from standin.system import note, run
 
-from kit.paths import MODULE, ROOT, released_commit, released_module
+from kit.paths import LAST_MODULE, MODULE, ROOT, last_commit
 from kit.resp import info_fields
 from kit.waiting import until
 
 PASSWORD = 'a "hard" \\ $password #ä'
-RELEASED = "0.4.0"
-"""The release whose manifest gives Sentinel names."""
 
 
 def wait(what: str, condition: Callable[[], Any]) -> Any:
@@ -56,13 +54,13 @@ class Installation:
     def use_current_files(self) -> None:
         self._use("current", ROOT / "packaging", MODULE)
 
-    def use_released_files(self, release: str = RELEASED) -> None:
-        commit = released_commit(release)
+    def use_released_files(self) -> None:
         archive = self.folder / "released.tar"
-        run("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "archive", "-o", archive, f"{commit}:packaging")
-        shutil.unpack_archive(archive, self.folder / release)
+        packaging = self.folder / "released-packaging"
+        run("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "archive", "-o", archive, f"{last_commit()}:packaging")
+        shutil.unpack_archive(archive, packaging)
 
-        self._use("released", self.folder / release, released_module(release))
+        self._use("released", packaging, LAST_MODULE)
 
     def _use(self, name: str, packaging: Path, module: Path) -> None:
         if name not in self.cluster.images:
@@ -78,7 +76,7 @@ class Installation:
 
     def follow(self, title: str) -> None:
         """Runs the block of the manual that begins with this comment."""
-        manual = "".join((ROOT / page).read_text() for page in ("docs/containers.md", "CHANGELOG.md"))
+        manual = (ROOT / "docs/containers.md").read_text()
         found = re.search(f"```sh\n *# {title}\n(.*?)```", manual, re.DOTALL)
         assert found, f"the manual has no block '{title}'"
         self.kubectl.run(found[1])

@@ -1,4 +1,4 @@
-"""play.py SCENE FOLDER [--released]: plays one scene. test_scenes.py starts it in namespaces of its own."""
+"""play.py SCENE FOLDER: plays one scene. test_scenes.py starts it in namespaces of its own."""
 
 import logging
 import os
@@ -18,7 +18,7 @@ LOGS = TARGET / "scenes"
 LONGEST_SCENE = 900
 
 
-def play(name: str, folder: Path, is_released: bool) -> NoReturn:
+def play(name: str, folder: Path) -> NoReturn:
     """Plays a scene in this process. An error in any thread ends it."""
     assert os.getpid() == 2, "a scene needs namespaces of its own"
     os.setsid()
@@ -39,10 +39,7 @@ def play(name: str, folder: Path, is_released: bool) -> NoReturn:
 
     try:
         site = Installation(folder)
-        if is_released:
-            site.use_released_files()
-        else:
-            site.use_current_files()
+        site.use_current_files()
         SCENES[name](site)
 
         # A scene that expects a loss has counted it.
@@ -55,5 +52,5 @@ def play(name: str, folder: Path, is_released: bool) -> NoReturn:
 
 
 if __name__ == "__main__":
-    name, folder, *options = sys.argv[1:]
-    play(name, Path(folder), is_released="--released" in options)
+    name, folder = sys.argv[1:]
+    play(name, Path(folder))

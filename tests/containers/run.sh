@@ -7,7 +7,6 @@
 # run.sh --release [ARGUMENT...]  also runs the slow tests of the images, with the archives of target/dist
 # run.sh --scenes [WORD...]       runs all scenes, or those with a WORD in their name. An upgrade needs `make variants`.
 #     --jobs N                    so many at once (4)
-#     --released                  with the files of 0.4.0, whose faults the history checker must find
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/python.sh

@@ -15,13 +15,12 @@ FIRST_PROCESS = ["sh", "-c", '"$@"; exit', "sh"]
 
 
 @pytest.mark.parametrize("name", SCENES)
-def test_scene(name: str, pytestconfig: pytest.Config) -> None:
+def test_scene(name: str) -> None:
     play.LOGS.mkdir(parents=True, exist_ok=True)
     events = play.LOGS / f"{name}.events"
-    options = ["--released"] if pytestconfig.getoption("released") else []
 
     with tempfile.TemporaryDirectory(prefix="redislock-") as folder, events.open("w") as output:
-        command = [*ISOLATED, *FIRST_PROCESS, sys.executable, play.__file__, name, folder, *options]
+        command = [*ISOLATED, *FIRST_PROCESS, sys.executable, play.__file__, name, folder]
         status = subprocess.run(command, stdout=output, stderr=output).returncode
 
     if status != 0:

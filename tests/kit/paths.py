@@ -6,6 +6,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 MODULE = Path(os.environ.get("REDISLOCK_MODULE") or TARGET / "release/libredislock.so").resolve()
+LAST_MODULE = TARGET / "variants/last_release"
+"""The module of the last release. `make variants` builds it."""
 TOOL = TARGET / "debug/redislock"
 SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR") or ROOT / "target/servers").resolve()
 VERSIONS = (os.environ.get("REDISLOCK_SERVERS") or "default").split(",")
@@ -21,8 +23,6 @@ def released_module(release: str) -> Path:
     return TARGET / "variants" / release
 
 
-def released_commit(release: str) -> str:
-    """The commit of a release in scripts/releases.txt."""
-    lines = (ROOT / "scripts/releases.txt").read_text().splitlines()
-    commits = dict(line.split() for line in lines if not line.startswith("#"))
-    return commits[release]
+def last_commit() -> str:
+    """The commit of the last release."""
+    return (ROOT / "scripts/releases.txt").read_text().split()[-1]

@@ -16,7 +16,7 @@ from kit.paths import VERSIONS
 MARKERS = {
     "slow": "takes about a minute, so it starts first",
     "quick": "takes below 20 seconds, so it can follow a slow one",
-    "thorough": "needs an earlier release, or repeats another procedure in a further deployment",
+    "thorough": "needs the last release, or repeats another procedure in a further deployment",
     "on_every_server": "servers behave differently here, so a thorough run uses all of REDISLOCK_SERVERS",
     "on_redis_7_0": "the manual's steps differ on Redis 7.0, which Debian 12 has, so every run adds that server",
     "thoroughly_on_redis_7_0": "only a thorough run adds Redis 7.0",

@@ -2,7 +2,7 @@
 # run.sh [WORD] [ARGUMENT...]: runs the procedures of the manual on real servers, or those that have WORD in their name.
 # Further arguments go to pytest.
 #
-# THOROUGH=yes adds further servers and deployments, and the upgrades from earlier releases, which need `make variants`.
+# THOROUGH=yes adds further servers and deployments, and the upgrades from the last release, which need `make variants`.
 # It needs Python 3.11 or later, openssl, HAProxy, and the debug build of the command-line tool.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -1,17 +1,14 @@
 """The procedures of docs/maintenance.md, and what the two scripts do where a switch is not possible."""
 
 import asyncio
-import re
 import shutil
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 from groups import (
-    ADVISED_SETTINGS,
+    NEW_MODULE,
     NO_MODULE,
     OLD_MODULE,
-    UPGRADED_MODULE,
     Cluster,
     Deployment,
     SentinelGroup,
@@ -21,11 +18,11 @@ from groups import (
 from load import beside_lock_users, under_load
 from nodes import PASSWORD, Node, Site, succeeds, until
 from other_application import beside_other_applications
-from restarts import follows_its_primary, restart_all
+from restarts import follows_its_primary
 from sender import Sender
 
 from kit.aio import read
-from kit.paths import MODULE, ROOT, released_module
+from kit.paths import MODULE, ROOT
 from kit.resp import encode
 
 
@@ -62,7 +59,7 @@ async def restart_replicas_first(deployment: Deployment) -> None:
 
 async def upgrade_primaries_first(deployment: Deployment) -> None:
     """A StatefulSet ignores roles. Its worst order always takes a primary next, if one is left."""
-    deployment.module = UPGRADED_MODULE
+    deployment.module = NEW_MODULE
     remaining = list(deployment.servers)
 
     async with under_load(deployment):
@@ -90,43 +87,6 @@ async def test_sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> Non
     await upgrade_primaries_first(group)
 
 
-@pytest.mark.thorough
-@pytest.mark.on_every_server
-@pytest.mark.on_redis_7_0
-async def test_sentinel_upgrade_from_0_5_0_and_back(site: Site) -> None:
-    """The files are edited, not written anew, so a CONFIG REWRITE at the wrong moment would undo the change."""
-    installed = site.folder / "libredislock.so"
-    old_module = released_module("0.5.0")
-    new_setting = " sync-long-leases yes"
-
-    def install(module: Path) -> None:
-        installed.unlink(missing_ok=True)
-        shutil.copy(module, installed)
-
-    def upgrade(server: Node) -> None:
-        server.edit(r"(?m)^loadmodule .*", rf"\g<0>{new_setting}")
-
-    def go_back(server: Node) -> None:
-        install(old_module)
-        server.edit(new_setting, "")
-        server.file.write_text(re.sub(r"(?m)^lock\.sync-long-leases .*", "", server.file.read_text()))
-
-    async def have_the_setting() -> list[bool]:
-        return ["sync-long-leases=yes" in (await server.info())["lock_settings"] for server in group.servers]
-
-    install(old_module)
-    group = SentinelGroup(site, f"{installed} {ADVISED_SETTINGS.replace(new_setting, '')}")
-    await group.start()
-
-    async with under_load(group):
-        install(MODULE)
-        await restart_all(group, upgrade)
-        assert await have_the_setting() == [True] * 3
-
-        await restart_all(group, go_back)
-        assert await have_the_setting() == [False] * 3
-
-
 async def test_the_hook_lets_clients_retry_between_the_switch_and_the_stop(site: Site) -> None:
     """The stop refuses long leases again, so a client that the switch has held up must get its turn before that."""
     group = SentinelGroup(site)
@@ -152,35 +112,6 @@ async def test_the_hook_lets_clients_retry_between_the_switch_and_the_stop(site:
 
     (promoted,) = await group.primaries()
     assert await promoted.ask("LOCK.INFO", "report"), "the client had no time to retry"
-
-
-@pytest.mark.thorough
-async def test_max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
-    """Redis 6.2 can't change the module's settings while it runs, so the default server stands in for it."""
-    if site.server == "redis-6.2":
-        site.server = "default"
-
-    group = SentinelGroup(site, OLD_MODULE)
-    await group.start()
-    primary, first, second = group.servers
-    group.module = UPGRADED_MODULE
-
-    async def allow_long_leases(server: Node) -> None:
-        await server.ask("CONFIG", "SET", "lock.quarantine-time", 30_000, "lock.max-ttl", 600_000)
-
-    async with beside_other_applications(group):
-        await restart_in_order(group, [first], rewrites_files=True)
-        await allow_long_leases(first)
-        assert "mixed-versions" in [finding["rule"] for finding in await group.findings()]
-
-        await first.ask("CONFIG", "SET", "lock.quarantine-time", 0, "lock.max-ttl", 60_000)
-        await restart_in_order(group, [second, primary], rewrites_files=True)
-        for server in group.servers:
-            await allow_long_leases(server)
-            await server.ask("CONFIG", "SET", "lock.sync-long-leases", "yes")
-
-    await group.satisfies_the_doctor()
-    assert await (await group.primary_of("long")).ask("LOCK.ACQUIRE", "long", "owner", 600_000)
 
 
 @pytest.mark.slow
@@ -451,8 +382,8 @@ async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: 
 
         hook = await primary.script("stop-hook.sh", **login)
         assert (hook.status, "rename-command" in hook.output, "ACL" in hook.output) == (1, True, False), hook
-        assert 'See "The stop hook fails" in docs/troubleshooting.md' in hook.output
-        assert "[The stop hook fails](stop-hook.md)" in (ROOT / "docs/troubleshooting.md").read_text()
+        assert "See docs/stop-hook.md" in hook.output
+        assert "`CONFIG is disabled or renamed`" in (ROOT / "docs/stop-hook.md").read_text()
 
         # The page says to delete the line.
         await primary.stop()

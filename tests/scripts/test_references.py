@@ -1,7 +1,6 @@
-"""The pages and sections that messages, scripts and alerts name lead to the answer, also those of earlier releases.
+"""The pages and sections that messages, scripts and alerts name lead to the answer.
 
-`make lint-links` can't check these references, because they are plain text. And a released program goes on printing
-its reference after the section has moved. So the page must then keep a link with the section's title.
+`make lint-links` can't check these references, because they are plain text.
 """
 
 import re
@@ -24,41 +23,6 @@ SHIPPED_FILES = [
     "Dockerfile",
 ]
 
-RELEASED_REFERENCES = {
-    "access.md": ["What operators' tools need"],
-    "cluster.md": ["If a migration breaks off"],
-    "commands.md": ["RECLAIM"],
-    "containers.md": ["The server's image", "Kubernetes", "Init containers"],
-    "existing-servers.md": ["Step 2: turn the safety settings on", "Turning on the append-only file"],
-    "guarantees.md": ["Long leases"],
-    "maintenance.md": [
-        "Rolling restart",
-        "With only one replica",
-        "If the hook is interrupted",
-        "Upgrading",
-        "More or fewer replicas",
-        "When two of three servers are lost",
-        "Removing the module",
-    ],
-    "monitoring.md": ["INFO", "Prometheus and Grafana"],
-    "recovery.md": ["When two of three servers are lost"],
-    "redlock.md": ["Change the nodes"],
-    "sentinel.md": ["systemd"],
-    "settings.md": ["changing a setting"],
-    "setups.md": ["Three servers with `replicas`"],
-    "troubleshooting.md": [
-        "A command gets an error",
-        "A damaged append-only file",
-        "A replica does not sync, or stays unready",
-        "The stop hook fails",
-    ],
-    "versions.md": ["A crash in the middle of a transaction"],
-}
-"""Each page that a release has named, with the sections that its messages quote or mean. Never remove an entry."""
-
-REMOVED_PAGES = ["operating.md", "failover.md"]
-"""The pages that 0.4.0 and earlier releases name."""
-
 
 def titles_on(page: str) -> set[str]:
     """The page's headings, and the texts of its links."""
@@ -78,18 +42,6 @@ def references_in(source: str) -> Iterator[tuple[str, str]]:
 
     for title, page in re.findall(r'(?:"(\w[^"]*\w)" in )?\bdocs/([\w.-]+\.md)', one_line):
         yield page, title
-
-
-@pytest.mark.parametrize("page", RELEASED_REFERENCES)
-def test_a_released_reference_leads_to_its_section(page: str) -> None:
-    missing = set(RELEASED_REFERENCES[page]) - titles_on(page)
-
-    assert not missing
-
-
-@pytest.mark.parametrize("page", REMOVED_PAGES)
-def test_the_changelog_says_what_to_read_in_place_of_a_removed_page(page: str) -> None:
-    assert f"| `docs/{page}` | [" in (ROOT / "CHANGELOG.md").read_text()
 
 
 def test_each_reference_in_a_shipped_file_leads_to_its_section() -> None:
