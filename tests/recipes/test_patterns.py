@@ -18,15 +18,19 @@ from unittest.mock import Mock
 
 import pymysql
 import pytest
+import redis
 import redislock
+from conftest import port_of
 
 from kit.paths import ROOT
+from kit.resp import Connection
 from kit.server import Server
 from kit.waiting import until
 
 PAGE = (ROOT / "docs/patterns.md").read_text()
 OWN_SECTIONS, _ = PAGE.split("\n## Is my lock released on SIGTERM?\n")
-SEMAPHORE, CACHE, WAITING, TRANSACTION, FENCING = re.findall(r"```python\n(.*?)```", OWN_SECTIONS, re.DOTALL)
+RECIPES = re.findall(r"```python\n(.*?)```", OWN_SECTIONS, re.DOTALL)
+ORDER, SEMAPHORE, CACHE, WAITING, TRANSACTION, FENCING, CALLED_SERVICE = RECIPES
 [COLUMNS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
 
 # How many requests want the same lock at once.
@@ -151,6 +155,52 @@ def test_a_cache_hit_takes_no_lock(client: redislock.Redis) -> None:
     assert client.info("lock")["lock_releases"] == 1
 
 
+def order_placer(code: str, client: redislock.Redis, charge: Mock) -> Callable[[str], None]:
+    """The function that the recipe defines, with an empty store."""
+    stored: set[str] = set()
+    names: dict[str, Any] = {
+        "client": client,
+        "charge": charge,
+        "is_stored": stored.__contains__,
+        "store_and_commit": stored.add,
+    }
+    exec(code, names)
+
+    return names["place_order"]
+
+
+def test_concurrent_and_later_requests_place_one_order(client: redislock.Redis) -> None:
+    charge = Mock()
+    place_order = order_placer(ORDER, client, charge)
+
+    calls = call_behind_a_holder(client, "lock:order:42", lambda: place_order("42"))
+    place_order("42")
+    place_order("43")
+
+    assert [call.exception() for call in calls] == [None] * CALLERS
+    assert [call.args for call in charge.call_args_list] == [("42",), ("43",)]
+
+
+def test_without_the_check_each_request_places_an_order(client: redislock.Redis) -> None:
+    charge = Mock()
+    place_order = order_placer(ORDER.replace("is_stored(order_id)", "False"), client, charge)
+
+    call_behind_a_holder(client, "lock:order:42", lambda: place_order("42"))
+
+    assert charge.call_count == CALLERS
+
+
+def test_an_order_whose_charge_has_failed_can_be_placed_again(client: redislock.Redis) -> None:
+    charge = Mock(side_effect=[RuntimeError("declined"), None])
+    place_order = order_placer(ORDER, client, charge)
+
+    with pytest.raises(RuntimeError, match="declined"):
+        place_order("42")
+    place_order("42")
+
+    assert charge.call_count == 2
+
+
 def test_waiters_for_a_holder_go_on_together_after_its_release(client: redislock.Redis) -> None:
     # The barrier opens only if all have the lock at the same time.
     code = WAITING.replace("pass", "barrier.wait()")
@@ -249,3 +299,60 @@ def test_fencing_accepts_the_same_write_twice_from_one_holder(
     exec(start + header + write + write, {"client": client, "database": database})
 
     assert query(database, "SELECT balance FROM account") == (90,)
+
+
+def call_service(client: redislock.Redis, owner: str, step: Callable[[], object]) -> None:
+    """Runs the recipe as another process would, with a plain client of its own."""
+    with redis.Redis(port=port_of(client)) as own_client:
+        names: dict[str, Any] = {"client": own_client, "do_one_step": step}
+        exec(CALLED_SERVICE, names)
+
+        names["reserve_stock"]("lock:stock", owner)
+
+
+def hold_count(client: redislock.Redis) -> int:
+    with closing(Connection(port_of(client))) as connection:
+        *_, [holder] = connection.call("LOCK.INFO", "lock:stock")
+
+    return int(holder[holder.index("holds") + 1])
+
+
+def test_a_called_service_passes_the_waiters_and_leaves_the_lock_to_its_caller(client: redislock.Redis) -> None:
+    counts: list[int] = []
+
+    with ThreadPoolExecutor() as threads, client.lock("lock:stock") as lock:
+        rival = threads.submit(client.lock("lock:stock", timeout=60).acquire)
+        until(lambda: client.info("lock")["lock_waiters"] == 1, "the rival waits")
+
+        call_service(client, lock.local.token.decode(), lambda: counts.append(hold_count(client)))
+        with pytest.raises(RuntimeError, match="sold out"):
+            call_service(client, lock.local.token.decode(), Mock(side_effect=RuntimeError("sold out")))
+
+        assert counts == [2]
+        assert hold_count(client) == 1
+        assert lock.owned()
+
+    assert rival.result()
+
+
+def test_a_called_service_does_not_work_for_a_caller_without_the_lock(client: redislock.Redis) -> None:
+    step = Mock()
+    with client.lock("lock:stock") as lock:
+        owner = lock.local.token.decode()
+
+    with pytest.raises(RuntimeError, match="does not hold"):
+        call_service(client, owner, step)
+
+    step.assert_not_called()
+    assert not client.exists("lock:stock")
+
+
+def test_the_release_of_the_caller_also_ends_the_hold_of_the_service(client: redislock.Redis) -> None:
+    lock = client.lock("lock:stock")
+    lock.acquire()
+
+    def let_the_caller_give_up() -> None:
+        lock.release()
+        assert not client.exists("lock:stock")
+
+    call_service(client, lock.local.token.decode(), let_the_caller_give_up)
