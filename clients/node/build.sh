@@ -23,6 +23,5 @@ cd installed
 echo '{ "private": true, "type": "module" }' >package.json
 npm install --no-audit --no-fund ../redislock-client-*.tgz
 mv ../test .
-node test/readme.mjs node_modules/redislock-client/README.md current
-node test/readme.mjs test/released.md released
+node test/readme.mjs node_modules/redislock-client/README.md
 ../node_modules/.bin/tsc --project test

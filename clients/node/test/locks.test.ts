@@ -35,6 +35,15 @@ describe("locks", { concurrency: true }, () => {
         assert.equal(await server.info(k), null);
       });
 
+      test("`await using` releases a lock at the end of its block", async ({ name: k }) => {
+        {
+          await using lock = await locks.acquire(k);
+          assert.equal((await server.info(k))!.holders[0]!.fence, lock.fence);
+        }
+
+        assert.equal(await server.info(k), null);
+      });
+
       test("an aborted wait rejects with the signal's reason", async ({ name: k }) => {
         const patience = new AbortController();
         await locks.using(k, {}, async () => {

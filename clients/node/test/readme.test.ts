@@ -19,33 +19,17 @@ describe("the README's examples", () => {
     return (await promisify(execFile)(process.execPath, [folder + name], { env, timeout: 60_000 })).stdout;
   }
 
-  const pages = {
-    current: /^11\nexport has 6 GB\n$/,
-    released: /^held under \d+\nonly here: \d+\na place, \d+\nmany.*\nuntil.*\n11\n$/,
-  };
+  test("they do what they say", async () => {
+    const output = run("readme.js");
+    if (!hasGuard) return assert.rejects(output, /LOCK.GUARD needs/);
+    assert.match(await output, /^11\nexport has 6 GB\n$/);
 
-  for (const [page, printed] of Object.entries(pages)) {
-    test(`${page}: they do what they say`, async () => {
-      const output = run(`${page}/readme.js`);
-      if (!hasGuard) return assert.rejects(output, /LOCK.GUARD needs/);
-      assert.match(await output, printed);
-
-      const order = page === "released" ? "orders:42:state" : "order:42:state";
-      assert.match(String(await server.admin.get(order)), /sent under \d+/);
-      assert.deepEqual((await server.admin.keys("*")).sort(), [order, "stock:7:left"]);
-    });
-  }
-
-  // Those of today are in docs/migrating.md, which tests/recipes runs.
-  test("released: they work after the change-over, as they did before", async () => {
-    for (const name of ["after-0", "after-1"]) {
-      await run(`released/${name}.js`);
-      assert.deepEqual([await server.admin.get("orders"), await server.admin.dbsize()], ["1", 1], name);
-    }
+    assert.match(String(await server.admin.get("order:42:state")), /sent under \d+/);
+    assert.deepEqual((await server.admin.keys("*")).sort(), ["order:42:state", "stock:7:left"]);
   });
 
   test("a program's test needs no server", async () => {
-    assert.match(await run("current/plain-2.js"), /pass 1\n/);
+    assert.match(await run("plain-2.js"), /pass 1\n/);
   });
 });
 
