@@ -62,7 +62,6 @@ export interface SessionHolder {
 /** The connection that SESSION leases are bound to. It also carries guarded writes, which must not be sent twice. */
 export class SessionConnection implements Route {
   readonly renewals = new Pacer();
-  lacksGtUntil = 0;
   readonly ready: Promise<this>;
   /** It may be dead, or lead to another server than the program's client. It gets no new work. */
   isRetired = false;

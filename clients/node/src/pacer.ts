@@ -122,6 +122,4 @@ export class Pacer {
 /** A connection that carries renewals. */
 export interface Route {
   readonly renewals: Pacer;
-  /** Until then GT is left out, since the module has refused it. */
-  lacksGtUntil: number;
 }

@@ -9,8 +9,6 @@ export const ANSWER_TIME = 5000;
 export const RETRY_TIME = 5000;
 /** A server that is silent for this many milliseconds may have been replaced. */
 export const SUSPICION_TIME = 1000;
-/** A server that lacks a feature is asked again after this many milliseconds: it may have been upgraded. */
-export const RECHECK_TIME = 60_000;
 
 /** Node.js runs a longer timer at once. */
 export const LONGEST_TIMER = 2 ** 31 - 1;

@@ -120,7 +120,7 @@ describe("arguments", () => {
       ["using", [["k"], 5000], /^TypeError: the last argument/],
     ]));
 
-  test("a user needs three commands, and more only for guarded writes", async () => {
+  test("a user needs three commands, and more only for waits and guarded writes", async () => {
     const allow = (rules: string) => server.admin.call("ACL", "SETUSER", "app", ...rules.split(" "));
     const url = `redis://app:secret@127.0.0.1:${server.port}`;
     await allow("on >secret ~app:*");
@@ -131,6 +131,9 @@ describe("arguments", () => {
       await locks.using("k", {}, (lock) => assert.rejects(lock.handOver(), /NOPERM/));
       await allow("+lock.renew");
       const lock = await locks.takeOver("k", await (await locks.acquire("k")).handOver(), { session: true });
+      await assert.rejects(locks.acquire("k", { wait: 0 }), LockNotGrantedError);
+      await assert.rejects(locks.acquire("k", { wait: 60_000 }), /\+lock\.next/);
+      await allow("+lock.next");
       await assert.rejects(locks.acquire("k", { wait: 50 }), LockNotGrantedError);
       for (const right of hasGuard ? ["+command|info", "+lock.guard", "+set"] : []) {
         await assert.rejects(lock.guarded("SET", "value", 1), /NOPERM/);

@@ -221,26 +221,23 @@ describe("close()", () => {
 });
 
 describe("closing the client", { concurrency: true }, () => {
-  for (const permission of ["+lock.next", "-lock.next"]) {
-    test(`closes the connections of sessions and of waits with ${permission}`, async (t) => {
-      const { server, client, locks } = await setUp(t);
-      await server.admin.call("ACL", "SETUSER", "default", permission);
-      const connections = watchConnections(client);
+  test("closes the connections of sessions and of waits", async (t) => {
+    const { server, client, locks } = await setUp(t);
+    const connections = watchConnections(client);
 
-      const session = await locks.acquire("session", { session: true });
-      const wait = assert.rejects(locks.acquire("busy"), /closed/);
-      await server.until("busy", (info) => info?.waiters === 1);
-      const inUse = connections.filter(isOpen);
-      assert.equal(inUse.length, 2);
+    const session = await locks.acquire("session", { session: true });
+    const wait = assert.rejects(locks.acquire("busy"), /closed/);
+    await server.until("busy", (info) => info?.waiters === 1);
+    const inUse = connections.filter(isOpen);
+    assert.equal(inUse.length, 2);
 
-      await disconnect(client);
+    await disconnect(client);
 
-      assert.equal(inUse.filter(isOpen).length, 0);
-      assert.ok(session.signal.aborted);
-      await wait;
-      await server.until("session", (info) => info === null);
-    });
-  }
+    assert.equal(inUse.filter(isOpen).length, 0);
+    assert.ok(session.signal.aborted);
+    await wait;
+    await server.until("session", (info) => info === null);
+  });
 
   test("closes the connection that has renewed a lease while the client was blocked", async (t) => {
     const { server } = await setUp(t);

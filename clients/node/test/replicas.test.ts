@@ -48,6 +48,11 @@ test("a burst needs no mailbox without the setting, and does without one if the 
 
     await Promise.all(keys(100, "free").map((key) => locks.acquire(key)));
     assert.deepEqual([relay.requests.includes("LOCK.NEXT"), warnings], [server === primary, []]);
+
+    // Each attempt to open a mailbox costs a connection, so further bursts make none.
+    relay.requests = "";
+    await Promise.all(keys(100, "later").map((key) => locks.acquire(key, { wait: 60_000 })));
+    assert.doesNotMatch(relay.requests, /LOCK\.NEXT/);
   }
 });
 
