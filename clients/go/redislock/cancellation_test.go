@@ -3,9 +3,7 @@ package redislock_test
 // What a call reports when its context ends, what it undoes, and what it leaves alone.
 
 import (
-	"bytes"
 	"context"
-	"io"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -166,49 +164,6 @@ func TestACommandThatIsCancelledBeforeItIsSentIsNeverSent(t *testing.T) {
 		ok(t, calls[name](background))
 		equal(t, s.calls(command), before+1)
 	}
-}
-
-// deafWaiter is a socket that gets no more replies once it has sent a request that waits.
-type deafWaiter struct {
-	net.Conn
-	waits bool
-	end   <-chan struct{}
-}
-
-func (d *deafWaiter) Write(request []byte) (int, error) {
-	d.waits = d.waits || bytes.Contains(request, []byte("WAIT"))
-
-	return d.Conn.Write(request)
-}
-
-func (d *deafWaiter) Read(buffer []byte) (int, error) {
-	if d.waits {
-		<-d.end
-		return 0, io.EOF
-	}
-
-	return d.Conn.Read(buffer)
-}
-
-func TestACancelledWaitWithoutAMailboxReleasesItsUnreadGrant(t *testing.T) {
-	s, direct := setUp(t)
-	ok(t, s.Do(background, "ACL", "SETUSER", "default", "-lock.next").Err())
-	holder := obtain(t, direct, "k", nil)
-
-	locker := redislock.New(s.dialing(t, func(socket net.Conn) net.Conn {
-		return &deafWaiter{Conn: socket, end: t.Context().Done()}
-	}))
-
-	ctx, cancel := context.WithCancel(background)
-	outcome := visit(ctx, locker, "k", waiting)
-	s.awaitWaiters(t, "k", 1)
-	ok(t, holder.Release(background))
-
-	cancel()
-	wraps(t, receive(t, outcome), context.Canceled)
-
-	ok(t, locker.Close())
-	equal(t, s.holds("k"), false)
 }
 
 func TestAWaiterThatIsCancelledInAnOutageGivesUpOnlyItsOwnTurn(t *testing.T) {

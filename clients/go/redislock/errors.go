@@ -37,7 +37,6 @@ var (
 	errUnexpectedReply  = errors.New("redislock: unexpected reply")
 	errExpired          = errors.New("it was not renewed in time")
 	errAlreadyGone      = errors.New("redislock: an unanswered release has run, or the lease has expired")
-	errNoMailboxes      = errors.New("redislock: LOCK.NEXT is not available")
 )
 
 // outcomeError is an error of the server that came through a mailbox.
@@ -119,29 +118,26 @@ func isFinal(err error) bool {
 		panicIn(err) != nil
 }
 
-// isUnknownOption says whether the module is too old for an option that the command can do without.
-func isUnknownOption(err error) bool {
-	return codeOf(err) == "ERR" && redis.HasErrorPrefix(err, "unknown option") && !lacksPermits(err)
-}
-
-func lacksPermits(err error) bool {
-	return redis.HasErrorPrefix(err, "unknown option 'PERMITS'")
-}
-
 // explained adds what the program's author has to change.
 func explained(err error) error {
 	switch {
 	case codeOf(err) != "ERR":
 		return err
+	case isModuleTooOld(err):
+		return fmt.Errorf("%w: the redislock module is older than this library, so upgrade it on all servers first", err)
 	case redis.HasErrorPrefix(err, "unknown command"):
 		return fmt.Errorf("%w: %w", ErrNoModule, err)
-	case lacksPermits(err):
-		return fmt.Errorf("%w: Options.Permits needs the module 0.5.0 or later on all servers", err)
-	case redis.HasErrorPrefix(err, "ttl must be") && !strings.Contains(err.Error(), "max-ttl"):
-		return fmt.Errorf("%w: the limit is the module's setting max-ttl", err)
 	}
 
 	return err
+}
+
+// isModuleTooOld says whether the module lacks an option or LOCK.NEXT. That command is only sent to a server that has
+// answered a request, so the server has the module.
+func isModuleTooOld(err error) bool {
+	lacksNext := redis.HasErrorPrefix(err, "unknown command") && strings.Contains(err.Error(), "LOCK.NEXT")
+
+	return lacksNext || redis.HasErrorPrefix(err, "unknown option")
 }
 
 func timedOut(err error) bool {

@@ -59,10 +59,6 @@ type outcome struct {
 
 // openMailbox returns the mailbox of a server, and opens one if there is none.
 func openMailbox(ctx context.Context, client *Client, home node) (*mailbox, error) {
-	if !home.mayHaveMailbox() {
-		return nil, errNoMailboxes
-	}
-
 	home.mutex.Lock()
 	box := home.mailbox.Load()
 	if box == nil {

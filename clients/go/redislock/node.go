@@ -34,9 +34,8 @@ type nodeState struct {
 	mailbox atomic.Pointer[mailbox]
 	session atomic.Pointer[session]
 
-	// noMailboxUntil is a reading of the clock. Before it, waiters don't try to open a mailbox.
-	noMailboxUntil      atomic.Int64
-	hasWarnedOfFallback atomic.Bool
+	// mailboxDeniedUntil is a reading of the clock. Before it, only waits ask for a mailbox.
+	mailboxDeniedUntil  atomic.Int64
 	hasWarnedOfSentinel atomic.Bool
 	// hasReplicas is set when a reply has shown that the module has the setting replicas.
 	hasReplicas atomic.Bool
@@ -113,13 +112,10 @@ func (n node) dial(ctx context.Context, network, address string) (socket net.Con
 	return socket, err
 }
 
-// mayHaveMailbox is false for a while after the server has refused one.
-func (n *nodeState) mayHaveMailbox() bool {
-	return now() >= time.Duration(n.noMailboxUntil.Load())
-}
-
-func (n *nodeState) noteNoMailbox() {
-	n.noMailboxUntil.Store(int64(now() + recheckTime))
+// hasDeniedMailbox says whether the user has lately lacked the permission for a mailbox. Asking again costs a new
+// connection each time.
+func (n *nodeState) hasDeniedMailbox() bool {
+	return now() < time.Duration(n.mailboxDeniedUntil.Load())
 }
 
 func (n *nodeState) closeIdleConnections() {

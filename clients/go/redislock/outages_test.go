@@ -255,10 +255,9 @@ func TestAPositionThatCouldNotBeWithdrawnHoldsNothing(t *testing.T) {
 	ok(t, receive(t, otherOutcome))
 }
 
-func TestAWaitWithoutAMailboxLeavesAClusterNodeThatHangs(t *testing.T) {
+func TestAWaitLeavesAClusterNodeThatHangs(t *testing.T) {
 	hung, locker := setUp(t)
 	successor := startServer(t, withModule())
-	ok(t, hung.Do(background, "ACL", "SETUSER", "default", "-lock.next").Err())
 	obtain(t, locker, "k", nil)
 
 	var primary atomic.Pointer[server]

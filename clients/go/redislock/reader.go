@@ -2,10 +2,9 @@ package redislock
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 const (
@@ -15,8 +14,8 @@ const (
 	readTime = 2 * readWait
 	// mailboxLife is how long the server keeps a mailbox at most, counted from the last reply that we got.
 	mailboxLife = readWait + 5*time.Second
-	// recheckTime is when a server without mailboxes is asked again, since it may have been upgraded.
-	recheckTime = time.Minute
+	// denialTime is for how long bursts do without a mailbox after the server has denied one.
+	denialTime = time.Minute
 )
 
 // reader is the goroutine of a mailbox. Its reads also tell the server that this process is alive.
@@ -47,6 +46,7 @@ func (m *mailbox) run() {
 	}
 
 	m.name = first.name
+	m.home.mailboxDeniedUntil.Store(0)
 	close(m.opened)
 
 	go watchForClose(m.alive, m.home, m.stop)
@@ -171,15 +171,15 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 	return id, outcome{err: unexpected(entry), mayRemain: true}
 }
 
-// judge notes if an error means that this server has no mailboxes for us.
+// judge returns the error with which the mailbox ends, and notes a missing permission.
 func (r *reader) judge(err error) error {
-	if codeOf(err) != "NOPERM" && !redis.HasErrorPrefix(err, "unknown command") {
-		return err
+	if codeOf(err) != "NOPERM" {
+		return explained(err)
 	}
 
-	r.home.noteNoMailbox()
+	r.home.mailboxDeniedUntil.Store(int64(now() + denialTime))
 
-	return errNoMailboxes
+	return fmt.Errorf("%w: a wait for a lock needs the command LOCK.NEXT, so give the ACL user +lock.next", err)
 }
 
 // leaveQueues does what the waiters can't do through a closed client: it ends their requests, and releases grants.

@@ -82,6 +82,12 @@ func TestABurstNeedsNoMailboxWithoutTheSettingAndNoRightForOne(t *testing.T) {
 
 	locker, log := logged(primary)
 	burst(t, locker, "k", 200, nil)
+
+	// Each attempt to open a mailbox costs a connection, so further bursts make none.
+	denials := primary.info("Errorstats", "errorstat_NOPERM")
+	burst(t, locker, "later", 200, waiting)
+	equal(t, primary.info("Errorstats", "errorstat_NOPERM"), denials)
+
 	ok(t, locker.Close())
 	equal(t, log.count("+lock.next"), 0)
 }

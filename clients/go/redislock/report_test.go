@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"redislock"
 )
 
@@ -57,29 +56,6 @@ func TestTroubleIsLogged(t *testing.T) {
 	ok(t, s.Del(background, "held").Err())
 	equal(t, lock.Release(background), redislock.ErrLockNotHeld)
 	until(t, func() bool { return log.count(`a lock was lost" keys=[held]`) == 1 })
-}
-
-func TestWaitingWorksWithoutTheRightForMailboxesAndSaysSoOnce(t *testing.T) {
-	s, _ := setUp(t)
-	ok(t, s.Do(background, "ACL", "SETUSER", "old", "on", ">secret", "~*", "+@all", "-lock.next").Err())
-
-	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr, Username: "old", Password: "secret"}))
-	client.AddHook(addPrefix)
-	locker, log := logged(client)
-
-	holder := obtain(t, locker, "k", nil)
-	equal(t, receive(t, visit(background, locker, "k", &redislock.Options{Wait: time.Millisecond})), redislock.ErrNotObtained)
-
-	first := visit(background, locker, "k", waiting)
-	second := visit(background, locker, "k", waiting)
-	s.awaitWaiters(t, "shop:k", 2)
-
-	ok(t, holder.Release(background))
-	ok(t, receive(t, first))
-	ok(t, receive(t, second))
-
-	until(t, func() bool { return s.privateConnections() == 0 && log.count("+lock.next") > 0 })
-	equal(t, log.count("+lock.next"), 1)
 }
 
 func TestEachLockHasItsEvents(t *testing.T) {

@@ -111,28 +111,36 @@ func TestAPrefixSelectsTheNodeOfACluster(t *testing.T) {
 	ok(t, receive(t, outcome))
 }
 
+func TestAWaitWithoutThePermissionForAMailboxFailsAndLeavesNoConnection(t *testing.T) {
+	s, locker := setUp(t)
+	ok(t, s.Do(background, "ACL", "SETUSER", "default", "-lock.next").Err())
+	obtain(t, locker, "k", waiting)
+
+	err := receive(t, visit(background, locker, "k", waiting))
+	says(t, err, "+lock.next")
+	equal(t, redislock.IsTransient(err), false)
+	equal(t, errors.Is(err, redislock.ErrNotObtained), false)
+
+	until(t, func() bool { return s.privateConnections() == 0 })
+}
+
 func TestClosingTheGoRedisClientEndsItsWaits(t *testing.T) {
 	s, locker := setUp(t)
-	ok(t, s.Do(background, "ACL", "SETUSER", "old", "on", ">secret", "~*", "+@all", "-lock.next").Err())
 	obtain(t, locker, "k", nil)
+	client := redis.NewClient(&redis.Options{Addr: s.Options().Addr})
 
-	for _, options := range []*redis.Options{{}, {Username: "old", Password: "secret"}} {
-		options.Addr = s.Options().Addr
-		client := redis.NewClient(options)
-
-		var outcomes []<-chan error
-		for range 5 {
-			outcomes = append(outcomes, visit(background, redislock.New(client), "k", waiting))
-		}
-		s.awaitWaiters(t, "k", 5)
-
-		ok(t, client.Close())
-
-		for _, outcome := range outcomes {
-			wraps(t, receive(t, outcome), redis.ErrClosed)
-		}
-		s.awaitWaiters(t, "k", 0)
+	var outcomes []<-chan error
+	for range 5 {
+		outcomes = append(outcomes, visit(background, redislock.New(client), "k", waiting))
 	}
+	s.awaitWaiters(t, "k", 5)
+
+	ok(t, client.Close())
+
+	for _, outcome := range outcomes {
+		wraps(t, receive(t, outcome), redis.ErrClosed)
+	}
+	s.awaitWaiters(t, "k", 0)
 }
 
 func TestAGrantThatCrossesTheCloseOfTheGoRedisClientIsReleased(t *testing.T) {
