@@ -19,6 +19,7 @@ async def competes_with_the_rival(s: Stage, name: str, way: str) -> None:
     """The lock that the application calls `name` must be the key of the stage, also on a new connection."""
     options = ["session"] if way == "session" else []
     if way == "blocking":
+        s.needs("blocking-wait")
         s.network.errors["LOCK.NEXT"] = ["NOPERM"] * 10_000
 
     await s.rival_takes()

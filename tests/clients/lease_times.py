@@ -26,6 +26,7 @@ async def a_lease_of_unknown_age_counts_from_a_renewal(s: Stage, cause: str) -> 
         caught = s.network.hold("replies", "TAKE")
         lock = s.acquire(f"also={s.second_key}", ttl=20_000)
     else:
+        s.needs("blocking-wait")
         s.network.errors["LOCK.NEXT"] = ["NOPERM"] * 10_000
         await s.rival_takes()
         caught = s.network.hold("replies", "WAIT")

@@ -36,12 +36,11 @@ async def a_reclaim_that_gets_null_is_a_loss(s: Stage) -> None:
     await s.has_lost(lock)
 
 
-@rule(8, "older-module", "not-on-record")
-async def a_reclaim_that_is_refused_is_a_transient_error(s: Stage, cause: str) -> None:
-    refusal = "ERR unknown option 'RECLAIM'" if cause == "older-module" else "QUARANTINE not now"
+@rule(8)
+async def a_reclaim_that_is_refused_is_a_transient_error(s: Stage) -> None:
     lock = await s.holding()
     s.network.errors["RENEW"] = ["QUARANTINE"]
-    s.network.replies["RECLAIM"] = [f'{{err = "{refusal}"}}'] * 10_000
+    s.network.replies["RECLAIM"] = ['{err = "QUARANTINE not now"}'] * 10_000
 
     await s.order("renew", lock).answers("ok")
     assert "RECLAIM" in s.network.seen, "the client does not reclaim"

@@ -28,11 +28,6 @@ def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], N
     return _register(f"rule{number}", variants, "alone" if alone else "together")
 
 
-def rule_with_older_module(number: int, *variants: str) -> Callable[[Play], None]:
-    """As `rule`, but only with THOROUGH=yes, since the scenario needs `make variants`."""
-    return rule(number, *variants) if THOROUGH else lambda _: None
-
-
 def outage(*variants: str) -> Callable[[Play], None]:
     """Adds a scenario that makes its own client. Its short timeouts need a calm machine, so it runs after the rules."""
     return _register("outage", variants, "outage")

@@ -23,7 +23,7 @@ LONG = 600_000
 UNLIMITED_WAITS = ["forever", "python", "symfony"]
 OUTAGE_FEATURES = ["url", "few-retries", "no-queue", "timeout", "retry_for", "owned", "log", *UNLIMITED_WAITS]
 # A driver has these features only if it says so. Add each new order or option here, so that existing drivers pass.
-EXTRAS = {"db", "prefix", "owner", "resizable", "takeover", "login", *OUTAGE_FEATURES}
+EXTRAS = {"db", "prefix", "owner", "resizable", "takeover", "login", "blocking-wait", *OUTAGE_FEATURES}
 _numbers = itertools.count(1)
 
 

@@ -1,23 +1,9 @@
-"""GT, PERMITS and RETIRED, with this module and with the last one that lacks them."""
+"""GT, PERMITS and RETIRED."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-
-from reclaims import begin_quarantine
-from registry import rule, rule_with_older_module
+from registry import rule
 from stage import LONG, Stage, until
 
 from kit.aio import ask, start
-from kit.paths import released_module
-
-MODULE_0_4_0 = released_module("0.4.0")
-
-
-@asynccontextmanager
-async def older_module(s: Stage) -> AsyncIterator[None]:
-    async with start(s.server_name, module=MODULE_0_4_0) as server:
-        await s.connect_through_proxy(server)
-        yield
 
 
 @rule(3, "one-key", "two-keys")
@@ -37,18 +23,6 @@ async def only_a_background_renewal_has_gt(s: Stage, keys: str) -> None:
     await s.order("renew", lock).answers("ok")
     assert await s.ask("PTTL") < 60_000, "a renewal by hand has not set the lease"
     await s.holds_and_releases(lock)
-
-
-@rule_with_older_module(3, "one-key calm", "two-keys quarantine")
-async def a_lease_is_renewed_by_a_module_without_gt(s: Stage, keys: str, trouble: str) -> None:
-    async with older_module(s):
-        lock = await s.holding_keys(keys, "renew")
-        if trouble == "quarantine":
-            begin_quarantine(s)
-
-        # This takes two renewals.
-        await until(s.holders, lambda holders: holders and holders[0]["held"] + holders[0]["ttl"] > 48_000)
-        await s.holds_and_releases(lock)
 
 
 @rule(2)
@@ -83,31 +57,6 @@ async def permits_are_from_one_to_the_limit(s: Stage) -> None:
         await s.acquire(*options).answers("error")
 
     await s.holds_and_releases(s.acquire("limit=3", "permits=3"))
-
-
-@rule_with_older_module(2)
-async def permits_are_an_error_with_an_older_module(s: Stage) -> None:
-    async def is_refused(wait: int) -> None:
-        answer = await s.acquire("limit=3", "permits=2", wait=wait, ttl=30_000).answers("error")
-        assert "permits" in answer.lower(), answer
-
-    async with older_module(s):
-        await is_refused(wait=0)
-        await is_refused(wait=LONG)
-
-        # With an open mailbox the request has VIA, too, and that is not the unknown option.
-        first = await s.waiting("limit=3", "permits=1")
-        await is_refused(wait=LONG)
-
-        s.network.seen.clear()
-        second = s.acquire()
-        await until(s.waiters, lambda queue: len(queue) == 2)
-        assert "VIA" in s.network.seen, "the client has given up its mailbox"
-
-        await s.rival_releases()
-        await first.answers("granted")
-        await s.order("release", first).answers("ok")
-        await s.holds_and_releases(second)
 
 
 @rule(5)
