@@ -21,7 +21,7 @@ function refuseGuarded(): never {
 /**
  * Takes the place of a Redis client in `new Locks(client)` and `new Redlock([client])`, and keeps their locks in
  * memory. All that share one MemoryClient exclude each other. Tokens count from 1. Leases and waits follow the
- * test's clock, also a fake one: a fixed lease expires, and a renewed one stays until `maxHold`.
+ * test's clock, also a fake one: a fixed lease expires, and a renewed one stays until its release or its `maxHold`.
  */
 export class MemoryClient implements Client {
   /** @internal */

@@ -68,6 +68,64 @@ describe("arguments", () => {
       ...WRONG_OPTIONS.map(([options, error]): Mistake => ["acquire", ["k", options], error]),
     ]));
 
+  describe("a generator, whose body would run after the release,", () => {
+    const REFUSAL = /^TypeError: using\(\) can't run a generator/;
+
+    function* rows(): Generator<string> {
+      yield "row";
+    }
+
+    async function* asyncRows(): AsyncGenerator<string> {
+      yield "row";
+    }
+
+    /** Each runs `work` under a lock of the key "rows". */
+    const ways: ((work: () => unknown) => Promise<unknown>)[] = [
+      (work) => new Locks(server.admin).using("rows", {}, work),
+      (work) => new Locks(server.admin).usingAll(["rows", "more rows"], {}, work),
+      (work) => new Redlock([server.admin]).using(["rows"], 60_000, work),
+      (work) => {
+        const locks = new Locks(server.admin);
+        return locks.using("rows", {}, (reenter) => locks.using("rows", { reenter }, work));
+      },
+    ];
+
+    test("is refused before any request", async () => {
+      for (const work of [rows, asyncRows]) {
+        await refuses(new Locks(server.admin), [
+          ["using", ["k", {}, work], REFUSAL],
+          ["usingAll", [["k"], {}, work], REFUSAL],
+        ]);
+        await refuses(new Redlock([server.admin]), [["using", [["k"], 5000, work], REFUSAL]]);
+      }
+    });
+
+    test("is refused if it is bound or wrapped, and the lock is released", async () => {
+      for (const using of ways) {
+        for (const work of [rows.bind(null), () => rows(), () => asyncRows()]) {
+          await assert.rejects(using(work), REFUSAL);
+          assert.equal(await server.info("rows"), null);
+        }
+      }
+    });
+
+    test("may be the result of an async function, and other iterators are no generators", async () => {
+      for (const using of ways) {
+        for (const work of [async () => rows(), () => ["row"].values(), () => [...rows()]]) {
+          assert.deepEqual([...((await using(work)) as Iterable<string>)], ["row"]);
+        }
+      }
+    });
+  });
+
+  test("a key that looks like the code of an error is refused like any other", async () => {
+    const locks = new Locks(server.admin, { wait: 0 });
+
+    for (const key of ["WRONGTYPE", "BUSY"]) {
+      await locks.using(key, {}, () => assert.rejects(locks.acquire(key), LockNotGrantedError));
+    }
+  });
+
   test("of a lock", () =>
     new Locks(server.admin).using(Buffer.from([255]), { renew: false, ttl: undefined }, (lock) =>
       refuses(lock, [

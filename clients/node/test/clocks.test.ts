@@ -77,6 +77,32 @@ for (const [name, installClock] of Object.entries(CLOCKS)) {
       assert.equal(signal.aborted, true);
     });
 
+    test("a lease without maxHold outlasts days and short outages, and expires when its renewals end", async (t) => {
+      const advance = installClock(t);
+      const { locks, client } = setUp();
+      const kept = await locks.acquire("kept");
+      const handedOver = await locks.acquire("handed over");
+      await locks.acquireAll(["lost", "its partner"]);
+
+      await advance(29_000);
+      client.isDown = true;
+      await advance(15_000);
+      client.isDown = false;
+      await advance(72 * HOUR);
+      await assert.rejects(locks.acquire("kept"), LockNotGrantedError);
+
+      await handedOver.handOver();
+      client.lose("lost");
+      await assert.rejects(locks.acquire("its partner"), LockNotGrantedError);
+      await advance(30_000);
+      await locks.acquireAll(["handed over", "its partner"]);
+      assert.equal(kept.signal.aborted, false);
+
+      client.isDown = true;
+      await advance(30_000);
+      assert.equal(kept.signal.aborted, true);
+    });
+
     test("node-redlock's acquire expires, and its using does not", async (t) => {
       const advance = installClock(t);
       const redlock = new Redlock([new MemoryClient()], { logger });
@@ -132,10 +158,24 @@ test("runOnlyPendingTimers keeps a renewed lease, also with a watched signal and
   await Promise.all([renewed.release(), waiter]);
 });
 
-test("runAllTimers runs a default lock to its maxHold, and admits an endless waiter", async (t) => {
+test("runAllTimers ends, and keeps locks that have no maxHold", async (t) => {
+  const clock = fake(t, "Date");
+  const { locks, client, events } = setUp();
+  const held = await Promise.all([3, 30_000].map((ttl) => locks.acquire(`k ${ttl}`, { ttl })));
+  const waiter = locks.acquire("k 3", { wait: Infinity });
+
+  await new Redlock([client], { logger }).using(["of node-redlock"], 1000, () => clock.runAll());
+  assert.equal(clock.countTimers(), 0);
+  assert.deepEqual(events, ["granted", "granted"]);
+
+  for (const lock of held) await lock.release();
+  await (await waiter).release();
+});
+
+test("runAllTimers runs a lock to its maxHold, and admits an endless waiter", async (t) => {
   const clock = fake(t, "Date");
   const { locks } = setUp();
-  const { signal } = await locks.acquire("k");
+  const { signal } = await locks.acquire("k", { maxHold: 24 * HOUR });
   const waiter = locks.acquire("k", { wait: Infinity });
 
   clock.runAll();
@@ -146,7 +186,7 @@ test("runAllTimers runs a default lock to its maxHold, and admits an endless wai
 test("runAllTimers ends although a wait without a limit goes on", async (t) => {
   const clock = fake(t, "Date");
   const { locks } = setUp();
-  const fixed = await locks.acquire("k", { ttl: 2 ** 31 - 1, renew: false, maxHold: Infinity });
+  const fixed = await locks.acquire("k", { ttl: 2 ** 31 - 1, renew: false });
   const waiters = [locks.acquire("k", { wait: Infinity }), locks.acquire("k", { wait: Infinity })];
 
   clock.runAll();
