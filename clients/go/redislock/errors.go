@@ -109,7 +109,13 @@ func transient(err error) bool {
 		return true
 	}
 
-	return redis.IsMaxClientsError(err)
+	return hasTooManyClients(err)
+}
+
+// hasTooManyClients says whether the server has refused a connection. A cluster node has another wording for that,
+// which IsMaxClientsError of go-redis 9.19 does not know.
+func hasTooManyClients(err error) bool {
+	return redis.HasErrorPrefix(err, "max number of clients")
 }
 
 // isFinal says whether an error that is not the server's would only happen again.
@@ -130,6 +136,17 @@ func explained(err error) error {
 	}
 
 	return err
+}
+
+// keyHasData explains the WRONGTYPE of a request. The server does not say which of several keys has the data.
+func keyHasData(err error, keys []string) error {
+	const advice = `and a lock needs its own key, such as one that begins with "lock:"`
+
+	if len(keys) > 1 {
+		return fmt.Errorf("%w: one of the keys %q holds other data, %s", err, keys, advice)
+	}
+
+	return fmt.Errorf("%w: the key %q holds other data, %s", err, keys[0], advice)
 }
 
 // isModuleTooOld says whether the module lacks an option or LOCK.NEXT. That command is only sent to a server that has

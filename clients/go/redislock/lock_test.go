@@ -126,6 +126,36 @@ func TestMaxHoldEndsWorkThatHangs(t *testing.T) {
 	equal(t, s.holds("k"), false)
 }
 
+func TestOnlyMaxHoldLimitsHowLongARenewedLockIsHeld(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	const week = 7 * day
+	s := startServer(t, fmt.Sprintf("%s max-ttl %d\n", strings.TrimSpace(withModule()), week.Milliseconds()))
+	locker := redislock.New(s.Client)
+
+	// The time that a holder may rely on ends with its MaxHold.
+	outlastsADay := func(lock *redislock.Lock) bool {
+		left, err := lock.TTL(background)
+		ok(t, err)
+
+		return left > day
+	}
+
+	for maxHold, expected := range map[time.Duration]bool{0: true, day: false} {
+		opt := &redislock.Options{TTL: week, AutoRefresh: true, MaxHold: maxHold}
+
+		lock, err := locker.Obtain(background, "k", week, opt)
+		ok(t, err)
+		equal(t, outlastsADay(lock), expected)
+		ok(t, lock.Release(background))
+
+		ok(t, locker.With(background, "k", opt, func(_ context.Context, lock *redislock.Lock) error {
+			equal(t, outlastsADay(lock), expected)
+			return nil
+		}))
+	}
+}
+
 func TestAFullServerIsWaitedFor(t *testing.T) {
 	s, locker := setUp(t)
 	ok(t, s.ConfigSet(background, "maxmemory", "1").Err())

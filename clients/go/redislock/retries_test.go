@@ -6,6 +6,8 @@ import (
 	"context"
 	"io"
 	"net"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -30,6 +32,36 @@ func TestAGuardedWriteIsRepeatedOnlyIfItGotNoConnection(t *testing.T) {
 
 	wraps(t, obtain(t, redislock.New(client), "k", nil).Guarded(background, "INCR", "count").Err(), io.EOF)
 	equal(t, tries.Load(), 3)
+}
+
+func TestBothWordingsOfTooManyClientsAreRetried(t *testing.T) {
+	s, _ := setUp(t)
+
+	for _, refusal := range []serverError{
+		"ERR max number of clients reached",
+		"ERR max number of clients + cluster connections reached",
+	} {
+		var refused sync.Map
+		locker := redislock.New(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			_, isRepeated := refused.LoadOrStore(cmd.Name(), true)
+
+			switch {
+			case !isRepeated && strings.HasPrefix(cmd.Name(), "lock."):
+				return refusal
+			case cmd.Name() == "lock.guard":
+				// Redis 6.2 would refuse the command.
+				return nil
+			}
+
+			return next(ctx, cmd)
+		}))
+
+		lock := obtain(t, locker, "k", nil)
+		ok(t, lock.Guarded(background, "INCR", "count").Err())
+		ok(t, lock.Release(background))
+		equal(t, s.holds("k"), false)
+		equal(t, redislock.IsTransient(refusal), true)
+	}
 }
 
 func TestATryFindsTheSuccessorOfADeadNode(t *testing.T) {
