@@ -122,6 +122,9 @@ class Group:
         self.machines = [Machine(cleanup, switch, f"{prefix}{number}", folder) for number in (1, 2, 3)]
         self.first, self.second, self.last = self.machines
 
+        self.behind_nat = Machine(cleanup, switch, f"{prefix}30", folder)
+        """A further machine, whose own address is not among the members. It runs no server."""
+
         for machine in self.machines:
             machine.start_programs(self.first, f"bind {machine.address}" if machine is self.last else "")
 
@@ -202,3 +205,67 @@ def test_the_scripts_reach_the_sentinels_and_their_own_server(setup: Group) -> N
     primary_stop = setup.script(setup.first, "stop-hook.sh")
     assert primary_stop.status == 0, primary_stop
     assert "role:slave" in setup.first.ask("INFO", "replication")
+
+
+def test_a_server_starts_with_its_own_address_or_behind_nat_but_not_with_a_copied_one(setup: Group) -> None:
+    def start(machine: Machine, member: Machine) -> Outcome:
+        return setup.script(machine, "start-wait.sh", "echo", "options:", REDISLOCK_ADDRESS=f"{member.host}:6379")
+
+    for copied_from in (setup.first, setup.second):
+        refusal = start(setup.last, copied_from)
+
+        assert refusal.status == 2, refusal
+        assert f"another machine. Set it to this machine's own address, {setup.last.address}:6379" in refusal.output
+
+    for machine in (setup.last, setup.behind_nat):
+        assert f"options: --replicaof {setup.first.address} 6379" in start(machine, setup.last).output
+
+
+@pytest.mark.parametrize(
+    ("host_name", "address", "is_refused"),
+    [
+        ("db2", "db1.invalid:6379", True),
+        ("db2.invalid", "db1.invalid:6379", True),
+        ("db2", "db2.invalid:6379", False),
+        ("db2", "db2.invalid:6380", False),
+        ("container", "db1.invalid:6379", False),
+    ],
+)
+def test_a_copied_host_name_is_refused(host_name: str, address: str, is_refused: bool) -> None:
+    as_host = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', host_name)
+
+    # The script checks the path of the data next, so it ends in any case.
+    with ExitStack() as cleanup:
+        start = Namespace(cleanup).run(
+            *(*as_host, ROOT / "packaging/start-wait.sh", "true"),
+            REDISLOCK_MEMBERS="db1.invalid:6379 db2.invalid:6379 db2.invalid:6380",
+            REDISLOCK_SENTINELS="db1.invalid",
+            REDISLOCK_ADDRESS=address,
+        )
+
+    assert ("another machine" if is_refused else "absolute path") in start.output
+
+
+@pytest.mark.parametrize(
+    ("variables", "port"),
+    [
+        ({"REDISLOCK_ADDRESS": "10.0.0.1:6380"}, 6380),
+        ({"REDISLOCK_ADDRESS": "[fd00::1]:6380"}, 6380),
+        ({"REDISLOCK_ADDRESS": "fd00::1:6380"}, 6380),
+        ({}, 6379),
+        ({"REDISLOCK_ADDRESS": "10.0.0.1"}, 6379),
+        ({"REDISLOCK_ADDRESS": "[fd00::1]"}, 6379),
+        ({"REDISLOCK_ADDRESS": "10.0.0.1:6380", "REDISLOCK_PORT": "6379"}, 6379),
+        ({"REDISLOCK_ADDRESS": "10.0.0.1:6380", "REDISLOCK_HOST": "127.0.0.1"}, 6379),
+    ],
+)
+def test_the_hook_chooses_among_two_servers_of_a_machine(tmp_path: Path, variables: dict[str, str], port: int) -> None:
+    with ExitStack() as cleanup:
+        machine = Namespace(cleanup)
+        for each in (6379, 6380):
+            machine.start(SERVER, "--port", each, "--dir", tmp_path, "--requirepass", PASSWORD)
+        until(lambda: all("PONG" in machine.run("redis-cli", "-p", each, "PING").output for each in (6379, 6380)))
+
+        hook = machine.run(ROOT / "packaging/stop-hook.sh", **variables)
+
+    assert (hook.status, f"can spare 127.0.0.1:{port}\n" in hook.output) == (0, True), hook
