@@ -150,6 +150,19 @@ def test_the_module_does_not_run_without_the_start_wait(hosts: list[Host]) -> No
     assert "lock_held" in info(host)
 
 
+def test_a_copied_address_is_noticed_in_debians_sandbox(hosts: list[Host]) -> None:
+    first, host, _ = hosts
+    unit = f"{host.family}-server"
+    manual.install_package(host)
+    manual.configure(host)
+    manual.install_drop_in(host)
+    host.append(manual.variables_file(host), f"REDISLOCK_ADDRESS={first.address}:6379\n")
+
+    host.run(f"systemctl start --no-block {unit}")
+
+    eventually("the journal names the cause", lambda: f"own address, {host.address}:6379" in host.journal(unit))
+
+
 def test_debians_unit_loads_the_module_only_from_usr_lib(hosts: list[Host]) -> None:
     host = hosts[0]
     unit = f"{host.family}-server"

@@ -66,3 +66,13 @@ def test_the_check_shows_a_drop_in_for_the_wrong_unit(hosts: list[Host]) -> None
 
     manual.install_drop_in(host, host.family)
     assert manual.is_drop_in_listed(host)
+
+
+def test_the_drop_in_lifts_the_default_limit_for_a_stop(hosts: list[Host]) -> None:
+    host = hosts[0]
+    install_unit(host)
+    limit = f"systemctl daemon-reload; systemctl show --property TimeoutStopUSec --value {host.family}"
+    assert host.run(limit).strip() == "1min 30s"
+
+    manual.install_drop_in(host, host.family)
+    assert host.run(limit).strip() == "infinity"
