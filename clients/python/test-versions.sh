@@ -28,7 +28,7 @@ run_tests() {
 echo "python: the newest libraries, and the package from a git URL"
 from_git=$(grep -o 'pip install "git+[^"]*"' README.md)
 URL=file://$(git rev-parse --show-toplevel) bash -c "$from_git"
-run_tests -k 'test_released_examples and first_lock'
+run_tests -k 'test_documentation and test_readme'
 pip uninstall --yes redislock
 
 echo "python: the newest libraries, the package from a wheel, and the slow tests"

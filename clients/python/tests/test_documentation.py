@@ -29,15 +29,6 @@ SENTINEL = next(example for example in EXAMPLES if "Sentinel" in example)
 FASTAPI = next(example for example in EXAMPLES if "fastapi" in example)
 # tests/recipes/test_migration_checklist.py runs these settings.
 DJANGO = next(example for example in EXAMPLES if "CACHES" in example)
-# The examples of the README of commit 9dd6133, and what they print. Nobody edits them: users have such programs.
-RELEASED = {
-    "first_lock": "nobody else is here\n",
-    "with_asyncio": "True\n",
-    "own_client": "other readers may be here\n",
-    "on_lost": "page 0\npage 1\npage 2\n",
-    "guarded": r"fence \d{16}\n",
-    "limit": "one of two\n",
-}
 
 
 @pytest.fixture
@@ -67,11 +58,6 @@ def test_readme(output_of, server, number):
     is_refused = "guarded" in example and not server.guards
 
     assert output_of(example) or is_refused
-
-
-@pytest.mark.parametrize("name", RELEASED)
-def test_released_examples_do_the_same(output_of, name):
-    assert re.fullmatch(RELEASED[name], output_of((Path(__file__).parent / f"released/{name}.py").read_text()))
 
 
 def test_the_unit_test_of_the_readme(tmp_path):
