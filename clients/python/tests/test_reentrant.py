@@ -62,64 +62,29 @@ def test_the_last_release_frees_the_lock(lock, options):
 
 
 def test_another_thread_is_somebody_else(lock):
-    with lock(thread_local=False) as held, ThreadPoolExecutor() as threads:
+    with lock() as held, ThreadPoolExecutor() as threads:
         assert not threads.submit(contextvars.copy_context().run, held.acquire).result()
 
 
-def test_a_pool_thread_does_not_enter_the_lock_of_its_last_job(lock):
-    """As in FastAPI, each job runs in a copy of the context, and another thread releases the lock."""
-    first, second = lock(thread_local=False), lock(thread_local=False)
+def test_a_blocking_lock_must_belong_to_its_thread(lock, one_server):
+    """Otherwise the next job of a pool's thread would enter the lock of the last one."""
+    with pytest.raises(ValueError, match="`reentrant=True` and `thread_local=False`"):
+        lock(thread_local=False)
 
-    with ThreadPoolExecutor(max_workers=1) as pool:
-
-        def job(call):
-            return pool.submit(contextvars.copy_context().run, call).result()
-
-        assert job(first.acquire)
-        assert [job(it.acquire) for it in (first, second, lock())] == [False, False, False]
-
-        first.release()
-        assert job(second.acquire)
-        second.release()
+    with lock(thread_local=False, reentrant=False) as held:
+        assert held.owned()
 
 
-@pytest.mark.parametrize(("outer_is_local", "inner_is_local"), [(True, False), (False, False), (False, True)])
-def test_a_hold_that_outlives_the_outer_one_admits_only_its_own_request(lock, outer_is_local, inner_is_local):
-    outer, inner = lock(thread_local=outer_is_local), lock(thread_local=inner_is_local)
-    request, next_request = contextvars.copy_context(), contextvars.copy_context()
-    nested = lock()
+def test_an_asyncio_lock_nests_without_thread_local(one_server):
+    async def main():
+        async with redislock.asyncio.Redis(port=one_server.port) as client:
+            lock = partial(redislock.Lock, client, "a", reentrant=True, thread_local=False, blocking=False)
 
-    assert request.run(outer.acquire)
-    assert request.run(inner.acquire)
-    request.run(outer.release)
+            async with lock() as outer, lock() as inner:
+                assert inner.fence == outer.fence
+                assert not await asyncio.create_task(lock().acquire())
 
-    assert not next_request.run(nested.acquire)
-    assert request.run(nested.acquire)
-    assert not next_request.run(lock().acquire)
-
-    request.run(nested.release)
-    request.run(inner.release)
-    assert next_request.run(nested.acquire)
-    next_request.run(nested.release)
-
-
-def test_an_ordinary_hold_admits_its_thread_whatever_is_nested_in_it(lock):
-    elsewhere = contextvars.copy_context()
-    nested = lock()
-
-    with lock(), lock(thread_local=False):
-        assert elsewhere.run(nested.acquire)
-        elsewhere.run(nested.release)
-    assert not nested.locked()
-
-
-def test_without_thread_local_a_call_nests_in_its_context_and_in_copies_of_it(lock):
-    inner = lock(thread_local=False)
-
-    with lock(thread_local=False), lock():
-        assert contextvars.copy_context().run(inner.acquire)
-        inner.release()
-    assert not inner.locked()
+    asyncio.run(main())
 
 
 def test_a_generator_nests_in_any_context_of_its_thread(lock):
@@ -246,27 +211,6 @@ def test_a_lease_that_was_broken_after_its_last_hold_was_dropped_keeps_nobody_ou
 
     with outer:
         assert outer.owned()
-
-
-def test_only_a_blocking_lock_without_thread_local_warns_and_only_once():
-    program = """if True:
-        import logging, sys, redislock
-        logging.basicConfig(stream=sys.stdout)
-
-        redislock.Redis().lock("a", reentrant=True)
-        redislock.Redis().lock("a", thread_local=False)
-        redislock.Lock(redislock.asyncio.Redis(), "a", reentrant=True, thread_local=False)
-        print("so far no warning")
-
-        for name in "ab":
-            redislock.Redis().lock(name, reentrant=True, thread_local=False)
-    """
-    first, warning = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60).splitlines()
-
-    assert first == "so far no warning"
-    assert warning.startswith("WARNING:redislock:")
-    for words in ("both get the lock", "wait for its own lock", "redislock.asyncio.Lock", "leave out reentrant"):
-        assert words in warning
 
 
 def test_renewals_resume_for_a_hold_that_wants_them(lock):
