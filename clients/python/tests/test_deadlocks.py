@@ -29,15 +29,16 @@ def test_the_wait_that_closes_a_cycle_ends_and_the_other_goes_on(front, one_serv
     if ending == "False":
         assert front.result(second) is False
     else:
-        with pytest.raises(front.errors.exceptions.LockError, match=r"DEADLOCK.*waits for"):
+        with pytest.raises(front.errors.exceptions.LockError, match=r"DEADLOCK.*waits for") as raised:
             front.result(second)
+        assert "reentrant" not in str(raised.value)
     assert front.result(first) == "eaten"
 
 
 @one_of_each
 def test_a_block_that_waits_for_its_own_renewed_lock_is_a_deadlock(front, one_server):
     lock = partial(redislock.Lock, front.client(one_server.port), "orders:42")
-    with pytest.raises(front.errors.exceptions.LockError, match="DEADLOCK"):
+    with pytest.raises(front.errors.exceptions.LockError, match=r"DEADLOCK.*reentrant=True"):
         front.result(front.start(partial(front.inside, lock(), lock().acquire)))
 
 

@@ -168,6 +168,27 @@ def test_a_lease_above_the_limit_names_the_setting(front, one_server, options):
     front.until(lambda: one_server.admin.dbsize() == 0)
 
 
+@pytest.mark.parametrize("name", ["stock", ["free", "stock"]], ids=str)
+@pytest.mark.parametrize("blocking", [True, False])
+def test_a_request_for_a_key_with_data_names_the_key(front, one_server, name, blocking):
+    one_server.admin.set("stock", 5)
+
+    with pytest.raises(front.errors.ResponseError, match=r"^WRONGTYPE .*'stock'.* a lock needs its own key"):
+        front.do(front.lock(one_server.port, name).acquire(blocking=blocking))
+    assert one_server.admin.keys() == ["stock"]
+    assert one_server.admin.get("stock") == "5"
+
+
+def test_a_guarded_command_keeps_its_own_type_error(front, one_server):
+    if not one_server.guards:
+        pytest.skip("LOCK.GUARD needs Redis 7.0")
+    one_server.admin.set("stock", 5)
+    lock = front.lock(one_server.port)
+
+    with pytest.raises(front.errors.ResponseError, match=r"^WRONGTYPE Operation against a key"):
+        front.do(front.inside(lock, lambda: lock.guarded("LPOP", "stock")))
+
+
 @pytest.mark.parametrize(("version", "works"), [("4.6.0", False), ("5.0.1", False), ("5.0.2", True), ("99.0b1", True)])
 def test_a_library_is_refused_only_for_being_too_old(version, works):
     program = f"import redis, redislock; redis.__version__ = {version!r}; redislock.Lock(redis.Redis(), 'unused')"

@@ -44,18 +44,27 @@ def enter_block(lease: Lease, task: object) -> None:
 
 def owners_in_blocks(link: Link) -> list[bytes]:
     """The owners that can't release before the caller's wait for this lock has ended."""
-    leases = [lease for lease in _held_by(link.task()) if not lease.is_lost()]
-    if not leases:
-        return []
+    return [lease.owner for lease in _kept_during_wait(link)][-MOST:]
 
-    wanted = {link.encode(key) for key in link.keys}
-    owners = []
-    for lease in leases:
-        # A program may leave a lock to expire, and wait for it again.
-        will_make_way = not lease.renews and any(lease.link.encode(key) in wanted for key in lease.link.keys)
-        if not will_make_way:
-            owners.append(lease.owner)
-    return owners[-MOST:]
+
+def describe_cycle(link: Link, reply: str) -> str:
+    """The server's error DEADLOCK, with advice if the caller waits for a lock that it holds itself."""
+    if not any(_has_common_key(lease, link) for lease in _kept_during_wait(link)):
+        return reply
+
+    return f"{reply}. This thread or task holds the lock already. To take it again, give both locks `reentrant=True`"
+
+
+def _kept_during_wait(link: Link) -> list[Lease]:
+    """The caller's leases that don't end before its wait for this lock does."""
+    leases = [lease for lease in _held_by(link.task()) if not lease.is_lost()]
+
+    # A program may leave a lock to expire, and wait for it again.
+    return [lease for lease in leases if lease.renews or not _has_common_key(lease, link)]
+
+
+def _has_common_key(lease: Lease, link: Link) -> bool:
+    return not lease.link.encoded_keys().isdisjoint(link.encoded_keys())
 
 
 def _held_by(task: object) -> list[Lease]:
