@@ -16,7 +16,8 @@
 #define REDISLOCK_TYPE "redislock"
 
 /* The version of the type's encoding in RDB files and DUMP payloads. Each lock also begins with a version of its own,
- * which is 4 for a weighted lock. This number stays below that, so that modules without weights load all other data. */
+ * which is 4 for a weighted lock. All other locks have version 3: module 0.9.7 refuses version 4 without a weight. It
+ * also refuses a higher number here, so either change would stop the replicas in a rolling upgrade. */
 #define REDISLOCK_ENCODING 3
 
 /* The command that carries records to replicas and into the AOF. */

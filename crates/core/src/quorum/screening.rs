@@ -1,8 +1,7 @@
 //! Finds out which replicas run the module. One without it skips the module's records, but acknowledges them.
 //!
 //! Such a replica can't load the full sync of a primary with the setting `replicas`. But it may have synced before the
-//! setting was made, and resumed since. So a replica that this primary has not seen in a full sync must pass a test,
-//! which needs nothing new of earlier releases.
+//! setting was made, and resumed since. So a replica that this primary has not seen in a full sync must pass a test.
 //!
 //! A *challenge* is a transaction in the replication stream, with an empty record and a request to acknowledge. A replica
 //! with the module answers with the offset at which the transaction begins. One without it discards the transaction.
