@@ -44,6 +44,31 @@ fn a_key_pattern_applies_to_every_key_of_a_command() {
     });
 }
 
+/// These commands name no key, so key patterns can't limit what they show.
+#[test]
+fn a_reader_neither_sees_nor_erases_the_incidents_of_others() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        let mut admin = server.connect();
+        admin.run("LOCK.ACQUIRE billing:1 ben 50000").int();
+        admin.run("LOCK.BREAK billing:1").int();
+
+        let mut reader = connect_with_rules(&server, "~shipping:* +@read");
+        for command in ["LOCK.LOG", "LOCK.BUSY", "LOCK.LOG RESET"] {
+            assert_eq!(reader.run(command).error_code(), "NOPERM", "{command}");
+        }
+
+        // Older servers have no categories for a module's commands.
+        if version.release() >= (7, 2) {
+            reader.run("LOCK.INFO shipping:1").assert_nil();
+        }
+
+        let mut operator = connect_with_rules(&server, "+@read +lock.log +lock.busy");
+        assert_eq!(operator.run("LOCK.LOG").array().len(), 1);
+        assert_eq!(operator.run("LOCK.BUSY").array(), []);
+    });
+}
+
 #[test]
 fn single_commands_can_be_denied() {
     on_every_server(|version| {
