@@ -1,5 +1,6 @@
 //! Locks in Redis Cluster.
 
+mod failovers;
 mod migrations;
 mod slots;
 mod topology;

@@ -23,6 +23,15 @@ impl Settings {
     }
 }
 
+/// The slots of a primary in a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Slots {
+    /// None is migrating. This is a checksum of their numbers.
+    Settled(u32),
+    /// One is migrating key by key, to this node or away from it.
+    HalfMoved,
+}
+
 /// A replica's connection, as its primary sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Link<'a> {
