@@ -7,6 +7,7 @@ mod default_user;
 mod evictions;
 mod failed_saves;
 mod generic_commands;
+mod ignored_dump;
 mod moved_ttls;
 mod rdb_and_aof;
 mod stored;
