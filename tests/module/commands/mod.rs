@@ -8,6 +8,7 @@ mod busy;
 mod downgrade;
 mod error_causes;
 mod error_texts;
+mod expire;
 mod fence;
 mod guard;
 mod info;

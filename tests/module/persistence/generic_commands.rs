@@ -308,15 +308,14 @@ fn the_native_ttl_follows_the_longest_lease() {
 }
 
 #[test]
-fn expire_and_persist_keep_the_lease_and_the_native_ttl_is_corrected() {
+fn after_expire_and_persist_the_native_ttl_is_that_of_the_lease() {
     let has_lease_ttl = |client: &mut Client| (30_000..=50_000).contains(&client.run("PTTL k").int());
 
     on_every_server(|version| {
-        let server = Persistence::AofWithPreamble.builder(version).start();
+        let server = Persistence::AofWithPreamble.builder(version).module_args(["max-ttl", "50000"]).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
         let token = client.run("LOCK.ACQUIRE k A 50000").int();
-        let payload = client.run("DUMP k");
 
         let short_ttl = short_native_ttl(version);
         let in_an_hour = now_ms() / 1000 + 3600;
@@ -334,7 +333,7 @@ fn expire_and_persist_keep_the_lease_and_the_native_ttl_is_corrected() {
                 let mut observer = node.connect();
                 eventually(TIMEOUT, || has_lease_ttl(&mut observer));
             }
-            assert_eq!(client.run("DUMP k"), payload, "{command}");
+            assert_eq!(Holder::of(&mut client, "k").fence, token, "{command}");
         }
 
         // The same holds in a transaction and in a script.
