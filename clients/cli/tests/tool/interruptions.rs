@@ -168,7 +168,7 @@ fn a_job_under_nohup_survives_its_terminal() {
     assert_eq!(end(&mut job.leader), 0);
 }
 
-/// Without `--foreground`, `timeout` signals the whole process group, too.
+/// With `--foreground`, `timeout` signals redislock alone.
 #[test]
 fn timeout_in_the_foreground_causes_a_single_sigterm() {
     concurrently(["exec sh program", SCRIPT], |script| {
