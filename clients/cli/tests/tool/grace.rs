@@ -1,4 +1,4 @@
-//! How long a job has between SIGTERM and SIGKILL. Without `--grace`, it must end with its lease.
+//! How long a job has between SIGTERM and SIGKILL. It must end with its lease, whatever `--grace` says.
 //!
 //! The program of these jobs outlives SIGTERM until the test lets it finish.
 
@@ -37,13 +37,27 @@ fn the_default_grace_ends_with_a_short_lease() {
 }
 
 #[test]
-fn a_given_grace_is_kept_after_the_lease_has_ended() {
-    let mut job = start_job(&format!("{SHORT_TTL} --grace 1h"));
+fn a_given_grace_ends_with_the_lease() {
+    let mut job = start_job("--ttl 6s --grace 1h");
 
     job.link.freeze(true);
 
-    assert!(job.has_rival_overlapped());
+    assert!(!job.has_rival_overlapped());
+    assert!(job.is_program_signalled(), "SIGTERM comes before SIGKILL");
+    assert_eq!(end(&mut job.leader), 76);
+}
+
+#[test]
+fn a_given_grace_is_kept_after_max_hold() {
+    let mut job = start_job(&format!("{SHORT_TTL} {MAX_HOLD} --grace 1h"));
+    wait_for_sigterm(&job);
+
+    // That is longer than the default grace, and than the TTL.
+    thread::sleep(ms(5500));
+    assert!(!is_over(job.program()));
+
     job.finish();
+    assert!(!job.has_rival_overlapped());
     assert_eq!(end(&mut job.leader), 76);
 }
 
@@ -75,27 +89,17 @@ fn max_hold_keeps_its_default_grace_with_a_short_lease() {
 }
 
 #[test]
-fn the_default_grace_after_max_hold_ends_with_a_lease_that_is_not_renewed() {
-    let mut job = start_job(&format!("{SHORT_TTL} {MAX_HOLD}"));
-    wait_for_sigterm(&job);
+fn the_grace_after_max_hold_ends_with_a_lease_that_is_not_renewed() {
+    concurrently(["", "--grace 1h"], |grace| {
+        let mut job = start_job(&format!("{SHORT_TTL} {MAX_HOLD} {grace}"));
+        wait_for_sigterm(&job);
 
-    job.link.freeze(true);
+        job.link.freeze(true);
 
-    assert!(!job.has_rival_overlapped());
-    assert_eq!(job.signal_count(), 1);
-    assert_eq!(end(&mut job.leader), 76);
-}
-
-#[test]
-fn a_given_grace_after_max_hold_is_kept_after_the_lease_has_ended() {
-    let mut job = start_job(&format!("{SHORT_TTL} {MAX_HOLD} --grace 1h"));
-    wait_for_sigterm(&job);
-
-    job.link.freeze(true);
-
-    assert!(job.has_rival_overlapped());
-    job.finish();
-    assert_eq!(end(&mut job.leader), 76);
+        assert!(!job.has_rival_overlapped());
+        assert_eq!(job.signal_count(), 1);
+        assert_eq!(end(&mut job.leader), 76);
+    });
 }
 
 #[test]
