@@ -7,8 +7,6 @@ use super::finding::Finding;
 use super::{clocks, failover};
 use crate::client::majority_of;
 
-/// The first version of the module that reads weighted locks.
-const FIRST_VERSION_WITH_PERMITS: u32 = 500;
 /// A node is slow if its round trip exceeds twice the median by more than this.
 const SLOW_NODE_MARGIN: Duration = Duration::from_millis(20);
 
@@ -26,7 +24,6 @@ pub(super) fn examine(servers: &[Facts], node_count: usize) -> Vec<Finding> {
     findings.extend(clocks::examine(servers));
     findings.extend(servers.iter().filter_map(|server| mixed_foreign_locks(server, servers)));
     findings.extend(servers.iter().filter_map(|server| weaker_quarantine(server, servers)));
-    findings.extend(servers.iter().filter_map(|server| early_long_leases(server, servers)));
 
     findings
 }
@@ -110,12 +107,6 @@ fn old_module(server: &Facts, servers: &[Facts]) -> Option<Finding> {
     let newest = newest_module.max(own_version());
     let version = server.module_version().filter(|version| *version < newest)?;
 
-    let weights = if version < FIRST_VERSION_WITH_PERMITS && newest_module >= FIRST_VERSION_WITH_PERMITS {
-        " The group is mixed, so use no PERMITS yet: as a replica, this server stops at the first weighted lock."
-    } else {
-        ""
-    };
-
     let problem = format!(
         "the module is old: it is {}, and there is {}",
         format_version(version),
@@ -123,7 +114,7 @@ fn old_module(server: &Facts, servers: &[Facts]) -> Option<Finding> {
     );
     let why = format!(
         "This module lacks newer commands, and may be unable to read the locks that a newer module \
-         sends.{}{weights} Upgrade it as docs/maintenance.md describes. Don't overwrite the module's file with \
+         sends.{} Upgrade it as docs/maintenance.md describes. Don't overwrite the module's file with \
          `cp`: that crashes a running server.",
         server.danger_to_slots()
     );
@@ -139,17 +130,14 @@ fn weaker_quarantine(replica: &Facts, servers: &[Facts]) -> Option<Finding> {
     }
 
     let primary = servers.iter().find(|server| replica.follows(server))?;
-    if primary.setting("lock.quarantine")? != "yes" || failover::replicas_setting(primary).is_some() {
+    if !primary.is_quarantine_on() || failover::replicas_setting(primary).is_some() {
         return None;
     }
 
-    let problem = if replica.setting("lock.quarantine")? != "yes" {
-        "quarantine is no here, and yes on the primary"
+    let problem = if replica.setting("lock.quarantine")? == "no" {
+        format!("quarantine is no here, and {} on the primary", primary.setting("lock.quarantine")?)
     } else if replica.quarantine_length()? < primary.quarantine_length()? {
-        match replica.quarantine_time().or(primary.quarantine_time()) {
-            Some(_) => "the quarantine is shorter here than on the primary",
-            None => "max-ttl is shorter here than on the primary",
-        }
+        "the quarantine is shorter here than on the primary".to_owned()
     } else {
         return None;
     };
@@ -157,30 +145,6 @@ fn weaker_quarantine(replica: &Facts, servers: &[Facts]) -> Option<Finding> {
     let why = "If this replica is promoted, it can grant locks that the old primary's clients still hold. Give its \
                module the primary's values of quarantine, quarantine-time and max-ttl. docs/settings.md says how.";
     Some(replica.finding("settings", problem, why, Vec::new()))
-}
-
-/// Finds a `max-ttl` that was raised above `quarantine-time` before all servers of the group were upgraded.
-///
-/// Version 0.3.0 does not know `quarantine-time`. If it is promoted, its quarantine lasts for its primary's `max-ttl`.
-fn early_long_leases(server: &Facts, servers: &[Facts]) -> Option<Finding> {
-    let quarantine_time = server.quarantine_time()?;
-    let max_ttl = server.setting_number("lock.max-ttl").filter(|max_ttl| *max_ttl > quarantine_time)?;
-
-    let may_follow = |other: &Facts| {
-        let is_replicated = !server.is_alone() && !other.is_alone();
-        is_replicated && (other.is_replica() || other.info("master_replid") == server.info("master_replid"))
-    };
-    let is_old = |other: &Facts| other.module_version().is_some() && !failover::has_quarantine_time(other);
-    let old = servers.iter().find(|other| is_old(other) && may_follow(other))?;
-
-    let why = format!(
-        "If that server is promoted, its quarantine lasts for this max-ttl, which is {}. Upgrade it now, or keep max-ttl \
-         as short as the quarantine should be until no server has an older module.",
-        humantime::format_duration(Duration::from_millis(max_ttl))
-    );
-    let problem = format!("max-ttl is above quarantine-time, and {} has a module before 0.4.0", old.name);
-
-    Some(server.finding("mixed-versions", problem, why, Vec::new()))
 }
 
 /// During a migration from another lock library, all servers need `foreign-locks`, since each reads only its own setting.

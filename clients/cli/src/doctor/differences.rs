@@ -6,6 +6,7 @@
 use super::facts::Facts;
 use super::failover;
 use super::finding::Finding;
+use super::usage::Usage;
 
 /// Only the operator knows the right value of these. A wrong one can give two holders, or stop all grants.
 const OPERATORS_CHOICE: [&str; 4] = ["replicas", "quarantine", "quarantine-time", "max-ttl"];
@@ -14,7 +15,7 @@ const IN_MILLISECONDS: [&str; 3] = ["max-ttl", "quarantine-time", "log-wait"];
 
 const SYNC_LONG_LEASES: &str = "sync-long-leases";
 
-pub(super) fn examine(servers: &[Facts]) -> Vec<Finding> {
+pub(super) fn examine(servers: &[Facts], usage: &Usage) -> Vec<Finding> {
     let mut findings = Vec::new();
 
     for primary in servers.iter().filter(|server| !server.is_replica()) {
@@ -23,7 +24,7 @@ pub(super) fn examine(servers: &[Facts]) -> Vec<Finding> {
 
         for name in setting_names(primary) {
             let reference = reference_for(name, &group).unwrap_or(primary);
-            let unreported = group.iter().filter(|server| !has_own_finding(name, server, servers));
+            let unreported = group.iter().filter(|server| !has_own_finding(name, server, servers, usage));
 
             findings.extend(unreported.filter_map(|server| difference(name, server, reference)));
         }
@@ -50,10 +51,10 @@ fn reference_for<'a>(name: &str, group: &[&'a Facts]) -> Option<&'a Facts> {
 }
 
 /// Whether another rule already tells this server to change this setting.
-fn has_own_finding(name: &str, server: &Facts, servers: &[Facts]) -> bool {
+fn has_own_finding(name: &str, server: &Facts, servers: &[Facts], usage: &Usage) -> bool {
     match name {
         "foreign-locks" => true,
-        SYNC_LONG_LEASES => failover::unsynced_long_leases(server, servers).is_some(),
+        SYNC_LONG_LEASES => failover::unsynced_long_leases(server, servers, usage).is_some(),
         _ => false,
     }
 }

@@ -183,14 +183,14 @@ impl Facts {
         }
     }
 
-    /// The setting `quarantine-time`, where it is set.
-    pub(super) fn quarantine_time(&self) -> Option<u64> {
-        self.setting_number("lock.quarantine-time").filter(|time| *time > 0)
+    /// How long a quarantine lasts, in milliseconds. `None` if the server never begins one.
+    pub(super) fn quarantine_length(&self) -> Option<u64> {
+        self.info("lock_quarantine_time").parse().ok()
     }
 
-    /// How long a quarantine lasts, in milliseconds.
-    pub(super) fn quarantine_length(&self) -> Option<u64> {
-        self.quarantine_time().or_else(|| self.setting_number("lock.max-ttl"))
+    /// Whether the setting `quarantine` is `auto` or `yes`.
+    pub(super) fn is_quarantine_on(&self) -> bool {
+        matches!(self.setting("lock.quarantine"), Some("auto" | "yes"))
     }
 
     pub(super) fn is_retired(&self) -> bool {

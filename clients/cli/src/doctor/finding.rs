@@ -1,6 +1,7 @@
 //! Something that endangers locks, and what fixes it.
 
 use super::facts::Facts;
+use crate::format::label;
 
 /// A warning for each finding that can mean that only one server of a group has survived. Without it, the advice to
 /// start the missing servers could erase the survivor's data.
@@ -24,9 +25,9 @@ pub(super) struct Finding {
 /// What a finding does to the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Severity {
-    /// The status is 1.
+    /// The status is 1. Each finding that gives two holders in an ordinary crash or failover is a danger.
     Danger,
-    /// The status stays 0. The setup may be safe, and a check that passes with an earlier release must still pass.
+    /// The status stays 0. The state is normal for a while, or only an unusual event makes it harmful.
     Advice,
 }
 
@@ -71,8 +72,21 @@ pub(super) fn redis_cli(options: &[String], words: &[&str]) -> String {
     let options = options.iter().map(String::as_str);
     let line = ["redis-cli"].into_iter().chain(options).chain(words.iter().copied());
 
-    // Quoting fails only for a NUL byte, which no address, setting or user name contains.
-    shlex::try_join(line).unwrap_or_default()
+    line.map(shell_word).collect::<Vec<_>>().join(" ")
+}
+
+/// Quotes a word for a shell. A control character in a user's name must reach the server, but not the terminal.
+fn shell_word(word: &str) -> String {
+    if label(word) == word
+        && let Ok(quoted) = shlex::try_quote(word)
+    {
+        return quoted.into_owned();
+    }
+
+    let octal = |byte: u8| {
+        if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("\\{byte:03o}") }
+    };
+    format!("\"$(printf '{}')\"", word.bytes().map(octal).collect::<String>())
 }
 
 impl Facts {

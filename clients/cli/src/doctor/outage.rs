@@ -130,7 +130,7 @@ fn ttl_above_max(server: &Facts, usage: &Usage) -> Option<Finding> {
         let [longest, ttl] = [longest, usage.ttl].map(humantime::format_duration);
         let why = "The server refuses every request with that TTL. If your applications use a shorter one, name it \
                    with --ttl. Otherwise raise max-ttl, which is in milliseconds, on all servers. Unless \
-                   quarantine-time is set, that also lengthens a quarantine.";
+                   quarantine-time is set, that can also lengthen a quarantine.";
         server.finding("max-ttl", format!("max-ttl is {longest}, and the ttl is {ttl}"), why, Vec::new())
     })
 }

@@ -67,16 +67,12 @@ fn ready_for_removal(server: &Facts) -> Finding {
 }
 
 fn not_retired(server: &Facts) -> Vec<Finding> {
-    let (why, commands) = match server.setting("lock.retire") {
-        Some("yes") => return Vec::new(),
-        Some(_) => (
-            "Settings are not replicated. As a primary, this server would still grant new locks.",
-            server.module_config_commands("retire", "yes"),
-        ),
-        None => {
-            ("This server's module lacks the setting `retire`. Upgrade it to 0.5.0 or later.", Vec::new())
-        }
-    };
+    if server.is_retired() {
+        return Vec::new();
+    }
+
+    let why = "Settings are not replicated. As a primary, this server would still grant new locks.";
+    let commands = server.module_config_commands("retire", "yes");
 
     vec![server.finding("retire-everywhere", "this server is not retired, and others are", why, commands)]
 }

@@ -10,9 +10,8 @@ use super::finding::Finding;
 const AFFECTED_REDIS: Range<Version> = [7, 0, 0]..[8, 6, 0];
 const AFFECTED_VALKEY: Range<Version> = [7, 0, 0]..[9, 1, 2];
 
-/// From these versions of the server and the module on, the module's own AOF records are replayed in spite of the bug.
+/// From this version of the server on, the module's own AOF records are replayed in spite of the bug.
 const FIRST_SERVER_THAT_KEEPS_LOCKS: Version = [7, 0, 6];
-const FIRST_MODULE_THAT_KEEPS_LOCKS: u32 = 300;
 
 pub(super) fn examine(server: &Facts) -> Vec<Finding> {
     restricted_default_user(server).into_iter().collect()
@@ -23,9 +22,7 @@ fn restricted_default_user(server: &Facts) -> Option<Finding> {
     let mut users = server.users.iter().filter_map(|line| User::parse(line));
     let user = users.find(|user| user.name == "default").filter(|user| !user.is_unrestricted(server))?;
 
-    let keeps_locks = version >= FIRST_SERVER_THAT_KEEPS_LOCKS
-        && server.module_version().is_some_and(|module| module >= FIRST_MODULE_THAT_KEEPS_LOCKS);
-    let loss = if keeps_locks {
+    let loss = if version >= FIRST_SERVER_THAT_KEEPS_LOCKS {
         "Grants survive, but other commands in MULTI or scripts are lost, also a RENAME or RESTORE of a lock."
     } else {
         "Locks are lost, and are granted again. So are other commands in MULTI or scripts."
@@ -60,8 +57,8 @@ mod tests {
 
     const OFF: &str = "off resetchannels -@all";
 
-    fn server(version: &str, module: u32, default_user: &str) -> Facts {
-        let info = format!("redis_version:7.2.4\n{version}\naof_enabled:1\nmodule:name=lock,ver={module}");
+    fn server(version: &str, default_user: &str) -> Facts {
+        let info = format!("redis_version:7.2.4\n{version}\naof_enabled:1");
 
         Facts {
             info: Facts::parse_info(&info),
@@ -82,7 +79,7 @@ mod tests {
             ("valkey_version:9.1.0", true),
             ("valkey_version:9.1.2", false),
         ] {
-            let mut server = server(version, 300, OFF);
+            let mut server = server(version, OFF);
             assert_eq!(examine(&server).len(), usize::from(is_found), "{version}");
 
             server.info.insert("aof_enabled".into(), "0".into());
@@ -93,7 +90,7 @@ mod tests {
     #[test]
     fn only_a_user_that_is_off_is_given_all_rights() {
         let commands =
-            |user| examine(&server("valkey_version:9.1.0", 300, user)).pop().map(|found| found.commands);
+            |user| examine(&server("valkey_version:9.1.0", user)).pop().map(|found| found.commands);
 
         assert_eq!(commands(OFF).unwrap(), ["redis-cli ACL SETUSER default '~*' '&*' +@all"]);
         assert_eq!(commands("on nopass ~cache:* +@all"), Some(Vec::new()));
@@ -104,12 +101,10 @@ mod tests {
 
     #[test]
     fn it_says_whether_locks_are_lost() {
-        for (version, module, loses_locks) in
-            [("7.0.15", 300, false), ("7.0.15", 200, true), ("7.0.5", 300, true)]
-        {
-            let found = examine(&server(&format!("redis_version:{version}"), module, OFF));
+        for (version, loses_locks) in [("7.0.15", false), ("7.0.5", true)] {
+            let found = examine(&server(&format!("redis_version:{version}"), OFF));
 
-            assert_eq!(found[0].why.contains("Locks are lost"), loses_locks, "{version} {module}");
+            assert_eq!(found[0].why.contains("Locks are lost"), loses_locks, "{version}");
         }
     }
 }

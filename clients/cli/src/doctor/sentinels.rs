@@ -7,6 +7,7 @@ use super::discovery::Target;
 use super::facts::Facts;
 use super::failover;
 use super::finding::{Finding, LOST_SERVERS, Severity, redis_cli};
+use super::usage::Usage;
 use crate::client::redis::{RedisResult, cmd, from_redis_value};
 use crate::query::Fields;
 
@@ -60,12 +61,14 @@ impl Sentinel {
     }
 
     /// The speed of a failover matters only once the Sentinels can make one.
-    pub(super) fn examine(&self, servers: &[Facts], ttl: Duration) -> Vec<Finding> {
+    pub(super) fn examine(&self, servers: &[Facts], usage: &Usage) -> Vec<Finding> {
         match self.missing_quorum().or_else(|| self.primary_down()) {
             Some(finding) => vec![finding],
-            None => {
-                self.slow_detection(ttl).into_iter().chain(self.too_few_parallel_syncs(servers)).collect()
-            }
+            None => self
+                .slow_detection(usage.ttl)
+                .into_iter()
+                .chain(self.too_few_parallel_syncs(servers, usage))
+                .collect(),
         }
     }
 
@@ -119,7 +122,7 @@ impl Sentinel {
     }
 
     /// Until Sentinel has moved enough replicas to the new primary, the old one keeps its majority and goes on granting.
-    fn too_few_parallel_syncs(&self, servers: &[Facts]) -> Option<Finding> {
+    fn too_few_parallel_syncs(&self, servers: &[Facts], usage: &Usage) -> Option<Finding> {
         const SETTING: &str = "parallel-syncs";
 
         let group = servers.iter().filter(|server| server.node == self.node && !server.is_retired());
@@ -134,8 +137,14 @@ impl Sentinel {
                    holder. Move all replicas at once. If applications read from the replicas, they can then find all of \
                    them busy with a sync.";
         let command = self.set_command(SETTING, &replicas.to_string());
+        let finding = self.finding("parallel-syncs", problem, why.to_owned(), Some(command));
 
-        Some(self.finding("parallel-syncs", problem, why.to_owned(), Some(command)).into_advice())
+        // The quarantine protects all other leases.
+        Some(if failover::uses_long_leases(servers, self.node, usage) {
+            finding
+        } else {
+            finding.into_advice()
+        })
     }
 
     /// A line for a shell that changes a setting. Sentinel writes it to its file by itself.

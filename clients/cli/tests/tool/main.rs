@@ -5,6 +5,7 @@ mod chosen_owners;
 mod cron;
 mod doctor;
 mod doctor_groups;
+mod doctor_over_tls;
 mod grace;
 mod hints;
 mod hold_times;
