@@ -18,11 +18,6 @@ def server_program(version: str) -> Path:
     return SERVERS / version / "redis-server"
 
 
-def released_module(release: str) -> Path:
-    """The module of a release in scripts/releases.txt, such as `0.4.0`. `make variants` builds it."""
-    return TARGET / "variants" / release
-
-
 def last_commit() -> str:
     """The commit of the last release."""
     return (ROOT / "scripts/releases.txt").read_text().split()[-1]
