@@ -17,6 +17,7 @@ from kit.waiting import until
 
 PLACES = 2  # in the lines of each server
 SELECTOR = re.compile(r"\bredis_\w+(?:\{[^}]*\})?")
+COUNTER = re.compile(rf"\b(?:increase|rate)\(({SELECTOR.pattern})")
 # Metrics that only servers with the setting `replicas` have.
 OF_REPLICAS = re.compile("lock_(majority|replicas_|unconfirmed|quarantine|failover_ready|settings_differ)")
 # What Grafana puts into the expressions of the dashboard: all servers, and a time that holds several looks.
@@ -169,3 +170,36 @@ def test_every_server_has_the_metrics_of_the_alerts_and_the_dashboard() -> None:
             "the rules work",
             pause=0.2,
         )
+
+
+def test_the_first_event_since_the_start_fires_its_alert() -> None:
+    """Prometheus sees no increase in a series that begins with the event, so each counter must begin at 0."""
+    with contextlib.ExitStack() as running:
+        folder = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="redislock-")))
+        *servers, quiet = (
+            running.enter_context(Server(version, settings=["max-waiters", PLACES]))
+            for version in [*VERSIONS, VERSIONS[0]]
+        )
+        troubled = {server.address for server in servers}
+        everybody = {*troubled, quiet.address}
+
+        ask = prometheus(running, folder, everybody)
+        looks = 'count_over_time(redis_script_values{key="lock_version"}[1m]) > 1'
+        until(
+            lambda: ask("query", query=looks) and instances(ask, looks) == everybody, "Prometheus has looked", pause=0.2
+        )
+
+        expressions = [rule["query"] for rule in ask("rules")["groups"][0]["rules"]]
+        expressions += [expression for _, expression in questions()]
+        counters = {counter for expression in expressions for counter in COUNTER.findall(expression)}
+        late = [name for name in counters if not OF_REPLICAS.search(name) and instances(ask, name) != everybody]
+        assert counters
+        assert not late
+
+        for server in servers:
+            quarrel(running, server)
+
+        for alert in ("RedislockLinesFull", "RedislockLateHolder"):
+            firing = f'ALERTS{{alertname="{alert}", alertstate="firing"}}'
+            until(lambda firing=firing: instances(ask, firing) >= troubled, f"{alert} fires", pause=0.2)
+            assert quiet.address not in instances(ask, firing)
