@@ -44,9 +44,6 @@ final class Channel {
     /** When each type of driver first connected in this process. */
     private static final Map<Class<?>, Double> LOADED = new ConcurrentHashMap<>();
 
-    /** Whether the module has refused GT. An upgrade ends the connection, so the next one finds that out anew. */
-    volatile boolean lacksGt;
-
     private final Driver driver;
     private final Pacer pacer = new Pacer();
     private final CompletableFuture<Driver.Wire> connecting = new CompletableFuture<>();

@@ -15,6 +15,7 @@ public class LockException extends RuntimeException {
     static final String NO_MAILBOX = "NOMAILBOX";
     static final String DEADLOCK = "DEADLOCK";
     static final String QUARANTINE = "QUARANTINE";
+    static final String NO_PERMISSION = "NOPERM";
 
     private static final long serialVersionUID = 1;
     private static final String NO_ANSWER = "NOANSWER";
@@ -66,13 +67,14 @@ public class LockException extends RuntimeException {
 
     static LockException ofServer(String error) {
         String message = error;
-        if (error.matches("(?s)ERR unknown command .LOCK\\..*")) {
+
+        // LOCK.NEXT follows another command of the module, so a server that lacks it does have the module.
+        if (error.matches("(?s)ERR unknown (option '|command .LOCK\\.NEXT).*")) {
+            message =
+                    "the redislock module is older than this library, and must be upgraded first" + SERVER_SAID + error;
+        } else if (error.matches("(?s)ERR unknown command .LOCK\\..*")) {
             message = "the server lacks the redislock module: build it with `make release` in redislock's sources, and"
                     + " add `loadmodule /path/to/libredislock.so` to the server's configuration" + SERVER_SAID + error;
-        } else if (error.startsWith("ERR unknown option 'PERMITS'")) {
-            message = "permits needs the redislock module 0.5.0 or later on all servers" + SERVER_SAID + error;
-        } else if (error.startsWith("ERR ttl must be") && !error.contains("max-ttl")) {
-            message = error + " (the module's setting max-ttl is the upper limit)";
         }
         return new LockException(error.split(" ", 2)[0], message, null);
     }
@@ -109,10 +111,9 @@ public class LockException extends RuntimeException {
         return new LockException(code, getMessage(), getCause());
     }
 
-    /** The message without this package's advice. */
-    String serverMessage() {
-        int advice = getMessage().indexOf(SERVER_SAID);
-        return advice < 0 ? getMessage() : getMessage().substring(advice + SERVER_SAID.length());
+    /** The same error of the server, with advice that only its receiver can give. */
+    LockException withAdvice(String advice) {
+        return new LockException(code, advice + SERVER_SAID + getMessage(), getCause());
     }
 
     boolean isUnanswered() {
@@ -151,16 +152,6 @@ public class LockException extends RuntimeException {
                 || error.getClass().getName().endsWith("TimeoutException")
                 || Arrays.stream(error.getSuppressed()).anyMatch(LockException::showsOutage)
                 || (error.getCause() != null && showsOutage(error.getCause()));
-    }
-
-    /** Whether an older module lacks an option that the client can do without. PERMITS is not one of them. */
-    boolean isUnknownOption() {
-        return getMessage().startsWith("ERR unknown option");
-    }
-
-    /** Whether the server does not know the command, or does not allow it to this user. */
-    boolean isUnsupported() {
-        return code.equals("NOPERM") || serverMessage().startsWith("ERR unknown command");
     }
 
     /** Whether the server says that the owner does not hold the lock. */

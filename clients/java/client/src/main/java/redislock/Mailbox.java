@@ -42,7 +42,6 @@ final class Mailbox {
     private static final int IDLE_TIME = 10_000;
 
     private final Node node;
-    private final Log log;
     private final double created = Clock.now();
     private final Gate<Boolean> opened = new Gate<>();
     private final Map<Long, CompletableFuture<@Nullable Granted>> expected = new LinkedHashMap<>();
@@ -51,11 +50,9 @@ final class Mailbox {
     private volatile @Nullable String name;
     private volatile @Nullable Channel reader;
     private volatile @Nullable LockException end;
-    private volatile boolean unsupported;
 
-    Mailbox(Node node, Log log) {
+    Mailbox(Node node) {
         this.node = node;
-        this.log = log;
     }
 
     void open() {
@@ -74,15 +71,14 @@ final class Mailbox {
             }
 
             var error = LockException.of(thrown);
-            if (error.isUnsupported()) {
-                log.warnOnce("each waiter needs a connection of its own, and deadlocks are not detected. Upgrade the"
-                        + " redislock module to 0.3.0, and give the user the right +lock.next. LOCK.NEXT got: "
-                        + error.serverMessage());
-                unsupported = true;
-                opened.open(false);
+            if (error.code().equals(LockException.NO_PERMISSION)) {
+                error = error.withAdvice("waiting for a lock needs the command LOCK.NEXT: give this user the ACL"
+                        + " permission +lock.next");
             }
-            opened.fail(error);
+
+            // In this order, a caller that hears of the error and asks again gets a new mailbox.
             abandon(error);
+            opened.fail(error);
         });
     }
 
@@ -90,7 +86,7 @@ final class Mailbox {
         return Replies.text(Replies.array(reply.value(), 3).get(0));
     }
 
-    /** True when the mailbox takes requests; false if the module is too old or the user lacks the right. */
+    /** True when the mailbox takes requests; false in the in-memory fake, which has no mailboxes. */
     CompletableFuture<Boolean> whenOpen() {
         return opened.pass();
     }
@@ -104,8 +100,9 @@ final class Mailbox {
         return name != null && end == null;
     }
 
-    boolean wasUnsupportedWithin(double time) {
-        return unsupported && Clock.now() < created + time;
+    boolean wasDeniedWithin(double time) {
+        LockException why = end;
+        return why != null && why.code().equals(LockException.NO_PERMISSION) && Clock.now() < created + time;
     }
 
     boolean isOverdueBy(double time) {
@@ -223,9 +220,9 @@ final class Mailbox {
         waiters.forEach(waiter -> waiter.completeExceptionally(error));
     }
 
-    /** If a request has reached a server that lacks this mailbox, or has no mailboxes, a new one must be tried. */
+    /** If a request has reached a server that lacks this mailbox, a new one must be tried. */
     LockException explain(LockException error) {
-        if (!error.code().equals(LockException.NO_MAILBOX) && !error.isUnknownOption()) {
+        if (!error.code().equals(LockException.NO_MAILBOX)) {
             return error;
         }
 

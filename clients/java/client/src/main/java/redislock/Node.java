@@ -22,7 +22,7 @@ final class Node {
         IMPORT
     }
 
-    /** A server that has no mailboxes is asked again after this many milliseconds: it may have been upgraded. */
+    /** For how many milliseconds the tries of a user without +lock.next don't ask for a mailbox again. */
     private static final int RECHECK_TIME = 60_000;
 
     /** A node is suspected after this many milliseconds of silence, long before its commands fail. */
@@ -50,15 +50,13 @@ final class Node {
 
     private final AtomicInteger directRequests = new AtomicInteger();
     private final Supplier<Driver> drivers;
-    private final Log log;
     private final Set<Channel> channels = ConcurrentHashMap.newKeySet();
     private final Map<Use, Channel> shared = new EnumMap<>(Use.class);
     private volatile @Nullable Mailbox mailbox;
     private boolean closed;
 
-    Node(Supplier<Driver> drivers, Log log, String address) {
+    Node(Supplier<Driver> drivers, String address) {
         this.drivers = drivers;
-        this.log = log;
         this.address = address;
     }
 
@@ -101,15 +99,21 @@ final class Node {
         return current != null && current.isOpen();
     }
 
+    /** Whether the user has just been refused a mailbox. Each further attempt would open another connection. */
+    boolean deniesMailboxes() {
+        Mailbox current = mailbox;
+        return current != null && current.wasDeniedWithin(RECHECK_TIME);
+    }
+
     /** The mailbox of this server. It is opened if there is none. */
     Mailbox mailbox() {
         Mailbox fresh;
         synchronized (this) {
             Mailbox current = mailbox;
-            if (current != null && (current.keepOpen() || current.wasUnsupportedWithin(RECHECK_TIME))) {
+            if (current != null && current.keepOpen()) {
                 return current;
             }
-            fresh = new Mailbox(this, log);
+            fresh = new Mailbox(this);
             mailbox = fresh;
         }
 

@@ -6,7 +6,7 @@ import org.jspecify.annotations.Nullable;
 import redislock.Link.Route;
 import redislock.Node.Use;
 
-/** One renewal of a lease. It may take several commands: a quarantine needs RECLAIM, and an older module lacks GT. */
+/** One renewal of a lease. In a quarantine it takes a second command, with RECLAIM. */
 final class Renewal {
     private final Claim claim;
     private final LeaseDeadline deadline;
@@ -51,20 +51,14 @@ final class Renewal {
                 throw refusal;
             }
 
-            return renew(route, List.of("RECLAIM", reclaimToken.toString())).exceptionally(failure -> {
-                var error = LockException.of(failure);
-                throw error.isUnknownOption() ? refusal : error;
-            });
+            return renew(route, List.of("RECLAIM", reclaimToken.toString()));
         });
     }
 
     private CompletableFuture<@Nullable Grant> renew(Route route, List<String> reclaim) {
-        Channel channel = route.channel(use);
-        boolean withGt = neverShortens && !channel.lacksGt;
-
         List<String> words = claim.renewalWords(ttl, false);
         words.addAll(reclaim);
-        if (withGt) {
+        if (neverShortens) {
             words.add("GT");
         } else {
             deadline.shortenTo(Clock.deadline(Clock.now(), ttl));
@@ -72,17 +66,10 @@ final class Renewal {
 
         // The lease stops being held before its release is sent, so no reclaim follows a release.
         var command = new Command(words, timeout, () -> deadline.left() > 0).paced(Clock.now() + deadline.left());
-        return claim.renew(route, channel, command, ttl).exceptionallyCompose(thrown -> {
-            var error = LockException.of(thrown);
-            if (withGt && error.isUnknownOption()) {
-                channel.lacksGt = true;
-                return renew(route, reclaim);
-            }
-
-            if (!withGt && command.mayHaveRun(error)) {
+        return claim.renew(route, route.channel(use), command, ttl).whenComplete((grant, thrown) -> {
+            if (thrown != null && !neverShortens && command.mayHaveRun(LockException.of(thrown))) {
                 claim.noteUnansweredRenewal(ttl);
             }
-            throw error;
         });
     }
 }

@@ -187,20 +187,6 @@ class CleanupTest extends Fixture {
     }
 
     @Test
-    void aCancellationClosesTheConnectionOfAWaiterWithoutAMailbox() throws Exception {
-        // This user can't release, so only the end of its connection can end its wait.
-        server.call("ACL SETUSER anna on >secret ~* +@connection +lock.reenter");
-        Locks anna = connect("redis://anna:secret@127.0.0.1:" + server.port);
-        locks.acquire("k");
-        var waiter = anna.acquireAsync("k", anna.options().waitFor(LockOptions.FOREVER));
-        server.awaitWaiters("k", 1);
-
-        waiter.cancel(false);
-
-        server.awaitWaiters("k", 0);
-    }
-
-    @Test
     void aCancellationReleasesAllKeysOfAnUnreadGrant() throws Exception {
         var proxy = keep(new Proxy(server));
         Locks far = connect(proxy.url());

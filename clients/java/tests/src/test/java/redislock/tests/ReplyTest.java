@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 
@@ -39,6 +40,15 @@ class ReplyTest extends Fixture {
         Lease two = far.acquireAll(List.of("a", "b"), far.options());
         assertRejected("*2\r\n:" + two.fence() + "\r\n" + QUEUED, two::renew);
         two.renew();
+    }
+
+    @Test
+    void anUnknownOptionMeansThatTheModuleIsTooOld() {
+        proxy.forgedReply = "-ERR unknown option 'HOLD'\r\n";
+
+        LockException error = assertSays(LockException.class, "older than this library", () -> far.acquire("k"));
+        assertTrue(error.getMessage().contains("must be upgraded first. The server said: ERR unknown option 'HOLD'"));
+        assertFalse(error.isTransient());
     }
 
     @Test

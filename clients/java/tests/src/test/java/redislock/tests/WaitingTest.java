@@ -2,6 +2,7 @@ package redislock.tests;
 
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.until;
@@ -12,6 +13,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
@@ -19,6 +21,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 import redis.clients.jedis.Jedis;
 import redis.clients.jedis.Protocol.Command;
 import redislock.Lease;
+import redislock.LockException;
 import redislock.Locks;
 
 /** What waiters cost, and what becomes of them. */
@@ -70,24 +73,62 @@ class WaitingTest extends Fixture {
     }
 
     @Test
-    void aUserWithoutTheRightToReadAMailboxStillWaits() throws Exception {
-        var log = keep(new LogLines());
-        server.call("ACL SETUSER anna on >secret ~* +@connection +lock.reenter +lock.renew +lock.release");
-        Locks anna = connect("redis://anna:secret@127.0.0.1:" + server.port);
-        closeThePoolsConnection();
+    void aWaitWithoutItsPermissionFailsUntilTheUserGetsIt() throws Exception {
+        Locks anna = connectWithoutLockNext();
         Lease holder = anna.acquire("k");
+        assertFalse(anna.getLock("k").tryLock());
 
-        // In any order: a waiter that confirms its grant too late queues again.
-        var first = anna.acquireAsync("k").thenAccept(Lease::close);
-        var second = anna.acquireAsync("k").thenAccept(Lease::close);
-        server.awaitWaiters("k", 2);
+        LockException error = assertSays(LockException.class, "+lock.next", anna.getLock("k")::lock);
+        assertTrue(error.getMessage().contains("LOCK.NEXT"));
+        assertEquals("NOPERM", error.code());
+        assertFalse(error.isTransient());
+        assertEquals(List.of(), server.call("LOCK.WAITERS k"));
+
+        server.call("ACL SETUSER anna +lock.next");
+        var waiter = anna.acquireAsync("k");
+        server.awaitWaiters("k", 1);
         holder.close();
-        first.get();
-        second.get();
+        waiter.get().close();
+    }
 
-        log.await("+lock.next");
-        assertEquals(1, log.count("+lock.next"));
-        until(() -> server.call("CLIENT LIST").toString().split("user=anna").length == 2);
+    @Test
+    void aBurstOfFreeLocksDoesNotAskForTheMissingPermissionAgain() throws Exception {
+        Locks anna = connectWithoutLockNext();
+        takeFreeLocksAtOnce(anna);
+        assertTrue(server.says("INFO errorstats", "noperm"));
+
+        server.call("CONFIG RESETSTAT");
+        takeFreeLocksAtOnce(anna);
+        assertFalse(server.says("INFO errorstats", "noperm"));
+    }
+
+    private void takeFreeLocksAtOnce(Locks source) throws Exception {
+        // The pause lets the requests pile up.
+        server.call("CLIENT PAUSE 100 WRITE");
+        var requests = IntStream.range(0, 100)
+                .mapToObj(number -> source.acquireAsync("free:" + number))
+                .toList();
+
+        for (var request : requests) {
+            request.get().close();
+        }
+    }
+
+    private Locks connectWithoutLockNext() {
+        server.call("ACL SETUSER anna on >secret ~* +@connection +lock.reenter +lock.renew +lock.release");
+        return connect("redis://anna:secret@127.0.0.1:" + server.port);
+    }
+
+    @Test
+    void aRequestForAKeyWithDataNamesTheKey() {
+        server.call("RPUSH stock 5");
+
+        LockException error = assertSays(LockException.class, "the key stock holds", () -> locks.acquire("stock"));
+        assertTrue(error.getMessage().contains("a lock needs its own key"));
+        assertEquals("WRONGTYPE", error.code());
+
+        assertSays(LockException.class, "one of the keys k,stock holds", locks.getMultiLock("k", "stock")::tryLock);
+        assertFalse(server.has("k"));
     }
 
     @Test
