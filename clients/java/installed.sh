@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 server=$1
 classpath=$2
-newer_jdk=$(./newer-jdk.sh)
+newer_jdk=$(./jdk.sh 25)
 outside=$(mktemp -d)
 trap 'rm -rf "$outside"' EXIT
 

@@ -32,12 +32,7 @@ final class Log {
     }
 
     void warnOnce(String message) {
-        warnOnce(message, message);
-    }
-
-    /** Logs only the first message on a topic. */
-    void warnOnce(String topic, String message) {
-        if (said.add(topic)) {
+        if (said.add(message)) {
             warn(message);
         }
     }

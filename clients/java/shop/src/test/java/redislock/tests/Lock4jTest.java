@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.elsewhere;
 import static redislock.tests.Support.until;
 
@@ -16,10 +17,15 @@ import java.time.Duration;
 import java.util.Collections;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.ForkJoinTask;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 import org.springframework.context.support.GenericApplicationContext;
+import redislock.LockException;
 import shop.LeaseExecutor;
+import shop.Refunds;
 
 /** Locks of lock4j that outlive the call that took them. */
 class Lock4jTest extends ShopFixture {
@@ -71,6 +77,32 @@ class Lock4jTest extends ShopFixture {
             return true;
         } catch (LockFailureException refusal) {
             return false;
+        }
+    }
+
+    @Test
+    void aSecondTaskOnTheHoldersThreadIsRefused() throws Exception {
+        var pool = new ForkJoinPool(1);
+
+        try (var context = run()) {
+            Refunds refunds = context.getBean(Refunds.class);
+            Runnable refund = () -> refunds.refund("42", () -> {});
+            ForkJoinTask<?> second = ForkJoinTask.adapt(() -> {
+                assertSays(LockException.class, "is held by another task", refund::run);
+            });
+
+            // The pool's only thread runs the second task while the holder waits for it.
+            Runnable payment = () -> {
+                second.fork().join();
+                refund.run();
+            };
+            var holder = new FutureTask<>(() -> refunds.refund("42", payment), null);
+            pool.execute(holder);
+            holder.get();
+
+            assertEquals(0L, server.call("DBSIZE"));
+        } finally {
+            pool.shutdownNow();
         }
     }
 

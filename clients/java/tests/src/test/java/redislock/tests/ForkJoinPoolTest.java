@@ -106,7 +106,7 @@ class ForkJoinPoolTest extends Fixture {
         awaitAll(tasks);
     }
 
-    /** The README warns of this. It also shows that the following tests can see such a task. */
+    /** The README describes this. It also shows that the following tests can see such a task. */
     @Test
     void theProgramsOwnWaitRunsOtherTasks() throws Exception {
         var ranHere = new CompletableFuture<Void>();
