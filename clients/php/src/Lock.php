@@ -175,12 +175,14 @@ class Lock
      * Runs a command only if the server finds the lock held at that moment. It needs Redis 7.0 or later, or Valkey.
      * The client adds no prefix to the command's keys, and serializes nothing.
      *
+     * @throws \InvalidArgumentException The client has a key prefix, and no argument begins with it.
      * @throws LockLost The command has not run.
      * @throws ConnectionError The command may have run. It is never sent twice.
      */
     public function guarded(string $command, string|int ...$arguments): mixed
     {
         $lease = $this->lease() ?? throw $this->loss();
+        $this->requireKeyPrefix($arguments);
 
         try {
             return $lease->guard([$command, ...$arguments]);
@@ -256,6 +258,30 @@ class Lock
     public function limitOutages(): void
     {
         $this->limitsOutages = true;
+    }
+
+    /**
+     * Only the server knows which arguments are keys. But if none has the prefix, the command misses the client's data.
+     *
+     * @param array<string|int> $arguments
+     */
+    private function requireKeyPrefix(array $arguments): void
+    {
+        // In Laravel, the tenant may have changed since this lock was made. The keys of both tenants are accepted.
+        $prefixes = array_diff([$this->connection->key('')->prefix, $this->terms->key->prefix], [null, '']);
+        if ($prefixes === [] || $arguments === []) {
+            return;
+        }
+
+        foreach ($prefixes as $prefix) {
+            if (array_filter($arguments, fn (string|int $argument): bool => str_starts_with("$argument", $prefix))) {
+                return;
+            }
+        }
+
+        $wanted = reset($prefixes);
+
+        throw new \InvalidArgumentException("guarded() adds no key prefix, so begin the command's keys with '$wanted'");
     }
 
     /** After a fork, the lease stays with the parent. */

@@ -43,8 +43,7 @@ class Locks
      * @param ?string $label Who holds the lock or why, in up to 256 bytes of UTF-8.
      * @param bool $shared Lets other shared holders hold the lock at the same time.
      * @param ?int $limit Makes the lock a semaphore with so many permits.
-     * @param int $permits How many of them to take. Upgrade the module on all servers before you use more than 1,
-     *     because a replica with a module before 0.5.0 stops at such a lock.
+     * @param int $permits How many of them to take.
      * @param bool $session Ends the lease with the request or the process, and with the connection.
      */
     public function lock(

@@ -18,6 +18,12 @@ class ServerError extends \RuntimeException
         return new self('Unexpected reply: ' . substr(var_export($reply, true), 0, 100));
     }
 
+    /** @internal The same reply, with a hint at its cause or its cure. */
+    public function withAdvice(string $advice): self
+    {
+        return new self("{$this->getMessage()} ($advice)", previous: $this->getPrevious());
+    }
+
     /** Returns whether the same call may succeed later. */
     public function isTransient(): bool
     {

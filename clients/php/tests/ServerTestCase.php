@@ -28,6 +28,13 @@ abstract class ServerTestCase extends TestCase
         return Clients::connect(getenv('LIBRARY'), [getenv('PORT')]);
     }
 
+    protected function requireGuardedCommands(): void
+    {
+        if (str_starts_with($this->server->info('server')['redis_version'], '6.')) {
+            $this->markTestSkipped('Redis 6.2 has no guarded commands');
+        }
+    }
+
     protected function killConnections(): void
     {
         $this->server->rawCommand('CLIENT', 'KILL', 'TYPE', 'normal');

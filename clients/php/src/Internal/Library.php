@@ -12,10 +12,15 @@ use Symfony\Component\Cache\Exception\InvalidArgumentException as SymfonyExcepti
 /** @internal Turns the failures of the Redis libraries into the errors of this package. */
 final class Library
 {
+    private const OLD_MODULE = 'the redislock module is older than this library, and must be upgraded first';
+
+    /** By a pattern for the reply's beginning. The first match counts. */
     private const ADVICE = [
-        "ERR unknown option 'PERMITS'" => 'permits need the module 0.5.0 or later on all servers',
-        'ERR unknown command' => 'is the redislock module loaded?',
-        'ERR ttl must be between' => "for a longer lock, raise max-ttl in each server's loadmodule line",
+        "/^ERR unknown option '/" => self::OLD_MODULE,
+        // LOCK.NEXT follows another command of the module, so a server that lacks it does have the module.
+        '/^ERR unknown command .LOCK\.NEXT/' => self::OLD_MODULE,
+        '/^ERR unknown command/' => 'is the redislock module loaded?',
+        '/^ERR ttl must be between/' => "for a longer lock, raise max-ttl in each server's loadmodule line",
     ];
 
     /** Runs code that may open a socket. */
@@ -56,13 +61,14 @@ final class Library
             return new ConnectionError($warning === null ? $message : "$message ($warning)", previous: $cause);
         }
 
-        foreach (self::ADVICE as $beginning => $advice) {
-            if (str_starts_with($message, $beginning)) {
-                $message .= " ($advice)";
+        $error = new ServerError($message, previous: $cause);
+        foreach (self::ADVICE as $pattern => $advice) {
+            if (preg_match($pattern, $message)) {
+                return $error->withAdvice($advice);
             }
         }
 
-        return new ServerError($message, previous: $cause);
+        return $error;
     }
 
     /** Each library has its own words for a reset, but all quote the operating system when they can't connect. */
