@@ -95,7 +95,7 @@ final class LaravelLockTest extends LaravelTestCase
 
     public function testAForcedReleaseLeavesTheOldLockOfAnotherTenant(): void
     {
-        $this->boot(['follow_prefix' => true]);
+        $this->boot();
         $this->setPrefix('ann:');
         $ann = Cache::lock('k', 600);
         $this->assertTrue($ann->get() && $ann->release());
