@@ -1,10 +1,11 @@
 //! Rule 15: with the setting `replicas`, a failover during a slot migration begins a quarantine, and no other one does.
 
 use crate::support::group::{fail_over_in_cluster, fail_over_in_cluster_by, open, settled, with_replicas};
-use crate::support::{TIMEOUT, command_calls};
+use crate::support::{TIMEOUT, let_tick_pass};
 use redislock_testkit::{
     Cluster, Reply, Server, Version, cmd, eventually, on_every_server, slot_of, wait_in_sync,
 };
+use std::time::Duration;
 
 /// The slot of the key `b` is on the first shard, and so is that of `f`.
 const SOURCE: usize = 0;
@@ -30,10 +31,11 @@ impl Shards {
     /// Waits until a primary has read its slots again, and its replica has the beacon.
     fn let_replica_learn_slots(&self, shard: usize) {
         let primary = self.cluster.node(shard);
-        let readings = || command_calls(primary, "cluster|nodes") + command_calls(primary, "cluster");
-        let before = readings();
 
-        eventually(TIMEOUT, || readings() > before);
+        // The first tick after this time reads them.
+        std::thread::sleep(Duration::from_millis(500));
+        let_tick_pass(primary);
+
         wait_in_sync(primary, &self.replicas[shard]);
     }
 }
