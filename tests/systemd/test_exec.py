@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import manual
+import pytest
 from group import eventually
 from hosts import Host
 
@@ -60,9 +61,10 @@ def test_systemctl_stop_keeps_the_lock_until_the_program_has_ended(hosts: list[H
     assert host.run("systemctl show --property Result --value job") == "success"
 
 
-def test_kill_mode_mixed_causes_a_single_sigterm(hosts: list[Host]) -> None:
+@pytest.mark.parametrize("kill_mode", ["control-group", "mixed"])
+def test_a_stop_causes_a_single_sigterm(hosts: list[Host], kill_mode: str) -> None:
     host = hosts[0]
-    events = start_job(host, UNIT + "KillMode=mixed\n", COUNTING_PROGRAM)
+    events = start_job(host, f"{UNIT}KillMode={kill_mode}\n", COUNTING_PROGRAM)
 
     host.run("systemctl stop job")
 
