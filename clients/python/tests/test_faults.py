@@ -89,6 +89,8 @@ def test_a_release_that_failed_can_be_tried_again(front, proxy, one_server, lock
 @pytest.mark.parametrize("lost", [False, True])
 @pytest.mark.parametrize("raised", [None, KeyError(), asyncio.CancelledError()], ids=repr)
 def test_a_block_ends_while_the_server_is_away(front, proxy, one_server, lock, caplog, lost, raised):
+    # Only for such a lock can a cancellation be the notice of a loss.
+    lock.on_lost = list
     if lost:
         front.do(lock.extend(0.05, replace_ttl=True))
         front.until(lambda: not one_server.holders("orders:42"))
