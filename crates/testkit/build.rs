@@ -1,5 +1,5 @@
 //! Builds what tests need in C: the clock that they put servers on, a record of what was synced,
-//! a slow resolver, and modules that stand beside the one under test.
+//! a faulty disk, a slow resolver, and modules that stand beside the one under test.
 //! The C compiler is the one that links Rust programs anyway.
 
 use std::path::PathBuf;
@@ -9,6 +9,7 @@ fn main() {
     println!("cargo::rerun-if-env-changed=CC");
     build("clock.c", "REDISLOCK_CLOCK_LIBRARY");
     build("disk.c", "REDISLOCK_DISK_LIBRARY");
+    build("faulty_disk.c", "REDISLOCK_FAULTY_DISK_LIBRARY");
     build("listener.c", "REDISLOCK_LISTENER_MODULE");
     build("search.c", "REDISLOCK_SEARCH_MODULE");
     build("slow_dns.c", "REDISLOCK_SLOW_DNS_LIBRARY");

@@ -1,4 +1,4 @@
-//! Counts the keys of all databases.
+//! Which databases the server has, and how many keys.
 
 use crate::ffi::detached;
 use redislock_core::Db;
@@ -14,5 +14,16 @@ pub(super) fn key_counts() -> Vec<(Db, u64)> {
         // databases in a cluster too, but its replicas and its AOF then refuse every SELECT other than 0.
         ctx.select(selected);
         counts
+    })
+}
+
+/// Whether the server has this database.
+pub(crate) fn exists(db: Db) -> bool {
+    detached::with(|ctx| {
+        let selected = ctx.db();
+        let exists = ctx.try_select(db);
+
+        ctx.select(selected);
+        exists
     })
 }

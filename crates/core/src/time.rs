@@ -8,6 +8,9 @@ use core::num::NonZeroU64;
 pub struct Millis(pub u64);
 
 impl Millis {
+    /// Later than any other point.
+    pub const NEVER: Self = Self(u64::MAX);
+
     /// The point `ttl` later.
     pub fn after(self, ttl: Ttl) -> Self {
         self.plus(ttl.get())

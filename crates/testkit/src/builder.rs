@@ -175,6 +175,12 @@ impl Builder {
         self.preload(disk::LIBRARY)
     }
 
+    /// Lets [`Server::set_disk_fault`] make writes of the lease file stall or fail.
+    #[must_use]
+    pub fn faulty_disk(self) -> Self {
+        self.preload(disk::FAULTY_LIBRARY)
+    }
+
     fn preload(mut self, library: &str) -> Self {
         self.preloaded.push(library.to_owned());
         self

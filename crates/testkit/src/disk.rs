@@ -1,4 +1,4 @@
-//! Simulates power loss and full disks.
+//! Simulates power loss, and full or stalled disks.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,6 +7,28 @@ use std::path::{Path, PathBuf};
 
 /// The preload library that records each fsync. `build.rs` builds it.
 pub(crate) const LIBRARY: &str = env!("REDISLOCK_DISK_LIBRARY");
+
+/// The preload library that makes writes of the lease file stall or fail. `build.rs` builds it.
+pub(crate) const FAULTY_LIBRARY: &str = env!("REDISLOCK_FAULTY_DISK_LIBRARY");
+
+/// What is wrong with the disk of a server from [`Builder::faulty_disk`](crate::Builder::faulty_disk).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// Writes of the lease file block, and so do syncs.
+    Frozen,
+    /// The lease file can't grow.
+    Full,
+}
+
+/// Begins or ends a fault of the disk with this folder.
+pub(crate) fn set_fault(dir: &Path, fault: DiskFault, is_on: bool) -> io::Result<()> {
+    let flag = dir.join(match fault {
+        DiskFault::Frozen => "frozen",
+        DiskFault::Full => "full",
+    });
+
+    if is_on { fs::write(flag, "") } else { fs::remove_file(flag) }
+}
 
 /// The file in which [`LIBRARY`] records the inode and length of each synced file.
 pub(crate) fn record(dir: &Path) -> PathBuf {

@@ -7,7 +7,7 @@ mod differential;
 mod directives;
 mod evicted_locks;
 mod full_cluster;
-mod full_memory;
+pub(crate) mod full_memory;
 mod full_migrations;
 mod io_threads;
 mod loading;

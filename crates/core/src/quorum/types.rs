@@ -23,6 +23,17 @@ impl Settings {
     }
 }
 
+/// The setting `quarantine`. With the setting `replicas`, it has no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum QuarantineMode {
+    /// A server grants at once, whatever it may have lost.
+    No,
+    /// A quarantine follows only the events that may have lost a lease.
+    Auto,
+    /// A quarantine follows each start, too, because the server's files may be gone.
+    Yes,
+}
+
 /// The slots of a primary in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Slots {

@@ -3,16 +3,16 @@
 use std::vec::Vec;
 
 /// SplitMix64, so that a seed means the same walk for ever.
-pub(super) struct Dice {
+pub(crate) struct Dice {
     state: u64,
 }
 
 impl Dice {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self { state: seed }
     }
 
-    pub(super) fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
 
         let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -22,16 +22,16 @@ impl Dice {
     }
 
     /// True once in so many times.
-    pub(super) fn one_in(&mut self, times: usize) -> bool {
+    pub(crate) fn one_in(&mut self, times: usize) -> bool {
         self.below(times) == 0
     }
 
-    pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
 
     /// One of these choices, each as likely as its weight says.
-    pub(super) fn pick_by_weight<T: Copy>(&mut self, choices: &[(usize, T)]) -> T {
+    pub(crate) fn pick_by_weight<T: Copy>(&mut self, choices: &[(usize, T)]) -> T {
         let mut roll = self.below(choices.iter().map(|(weight, _)| weight).sum());
 
         for (weight, choice) in choices {
@@ -45,12 +45,12 @@ impl Dice {
     }
 
     /// A server of a group of this size, but not this one.
-    pub(super) fn other_server(&mut self, server: usize, size: usize) -> usize {
+    pub(crate) fn other_server(&mut self, server: usize, size: usize) -> usize {
         (server + 1 + self.below(size - 1)) % size
     }
 
     /// So many servers of a group of this size, without this one.
-    pub(super) fn other_servers(&mut self, server: usize, size: usize, count: usize) -> Vec<usize> {
+    pub(crate) fn other_servers(&mut self, server: usize, size: usize, count: usize) -> Vec<usize> {
         let mut others: Vec<usize> = (0..size).filter(|other| *other != server).collect();
 
         while others.len() > count {

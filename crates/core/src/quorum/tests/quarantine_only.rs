@@ -2,7 +2,7 @@
 //!
 //! All short histories are tried. In none may a server grant while a lease runs that it has lost.
 
-use crate::quorum::{Loaded, Quorum, Settings};
+use crate::quorum::{Loaded, QuarantineMode, Quorum, Settings};
 use crate::time::{Millis, Offset};
 use std::collections::HashSet;
 use std::vec;
@@ -61,7 +61,7 @@ struct Server {
 impl Server {
     fn start(now: Millis, is_primary: bool, aof: Option<&Self>) -> Self {
         let mut quorum = Quorum::new(SETTINGS, is_primary);
-        quorum.configure(SETTINGS, true, now);
+        quorum.configure(SETTINGS, QuarantineMode::Yes, now);
         quorum.started(now);
 
         let Some(aof) = aof else { return Self { quorum, grants: Vec::new(), end_in_aof: 0 } };
@@ -140,13 +140,13 @@ impl World {
                 self.primary = primary;
             }
             Step::TryReplicas => {
-                self.primary.quorum.configure(WITH_REPLICAS, true, self.now);
-                self.primary.quorum.configure(SETTINGS, true, self.now);
+                self.primary.quorum.configure(WITH_REPLICAS, QuarantineMode::Yes, self.now);
+                self.primary.quorum.configure(SETTINGS, QuarantineMode::Yes, self.now);
             }
             Step::RestartWithReplicas => {
                 let mut quorum = Quorum::new(WITH_REPLICAS, true);
                 quorum.started(self.now);
-                quorum.configure(SETTINGS, true, self.now);
+                quorum.configure(SETTINGS, QuarantineMode::Yes, self.now);
 
                 self.primary = Server { quorum, grants: Vec::new(), end_in_aof: 0 };
             }

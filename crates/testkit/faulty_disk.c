@@ -1,0 +1,29 @@
+/* A disk that stalls or is full for the lease file: preloaded into servers by Builder::faulty_disk (src/disk.rs).
+ *
+ * Only the module writes with pwrite. While the server's folder has a file "frozen", that call and fdatasync block. While it has
+ * a file "full", pwrite can't make a file longer. */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+static void wait_while_frozen(void) {
+    while (access("frozen", F_OK) == 0) usleep(1000);
+}
+
+ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
+    struct stat file;
+    wait_while_frozen();
+
+    if (access("full", F_OK) == 0 && fstat(fd, &file) == 0 && position + (off64_t)count > file.st_size) {
+        errno = ENOSPC;
+        return -1;
+    }
+    return syscall(SYS_pwrite64, fd, bytes, count, position);
+}
+
+int fdatasync(int fd) {
+    wait_while_frozen();
+    return (int)syscall(SYS_fdatasync, fd);
+}

@@ -1,0 +1,41 @@
+//! Notices on a replica that its primary may have evicted a lock, and not written it back.
+//!
+//! The primary replicates an eviction as a DEL, and the restored lock after it. Before Redis 7.2, a command can come in between.
+//! If that is FAILOVER, the replica takes over without the lock, although it has the whole stream.
+
+use redislock_core::Millis;
+use std::collections::BTreeMap;
+
+/// For how long a deletion counts, in milliseconds. A planned failover gives up earlier by default. An older deletion was a
+/// client's, since the primary would have written the lock back.
+const MEMORY: u64 = 10_000;
+
+/// The names of the locks that the primary has deleted lately while a lease ran, and until when that matters.
+pub(crate) struct DeletedLocks {
+    until: BTreeMap<Box<[u8]>, Millis>,
+}
+
+impl DeletedLocks {
+    pub(crate) const fn new() -> Self {
+        Self { until: BTreeMap::new() }
+    }
+
+    /// The primary has deleted a lock whose last lease ends at `end`.
+    pub(crate) fn deleted(&mut self, name: &[u8], end: Millis, now: Millis) {
+        self.until.insert(name.into(), end.min(now.plus(MEMORY)));
+    }
+
+    /// The primary has sent a record for this key.
+    pub(crate) fn written(&mut self, name: &[u8]) {
+        self.until.remove(name);
+    }
+
+    pub(crate) fn forget_old(&mut self, now: Millis) {
+        self.until.retain(|_, until| *until > now);
+    }
+
+    /// Whether such a lock may still be held. This forgets all.
+    pub(crate) fn take_any(&mut self, now: Millis) -> bool {
+        std::mem::take(&mut self.until).into_values().any(|until| until > now)
+    }
+}

@@ -1,0 +1,206 @@
+//! Where the lease file is, and what happens if it is damaged, foreign, or can't be used.
+
+use super::support::{UNIT, assert_grants, assert_pauses, crash, slots_in, until_logged, until_slots};
+use crate::support::TIMEOUT;
+use crate::support::group::until_field;
+use redislock_testkit::{Holder, LockInfo, Port, Server, cmd, eventually, holders, on_every_server};
+use std::fs;
+use std::path::Path;
+
+#[test]
+fn the_file_has_the_mode_of_a_dump() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        server.connect().run("SAVE").assert_ok();
+
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions();
+        assert_eq!(mode(&server.lease_file()), mode(&server.dir().join("dump.rdb")));
+    });
+}
+
+#[test]
+fn a_server_without_a_port_names_the_file_by_its_socket() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        server.terminate();
+
+        let socket = server.dir().join("redis.sock");
+        let mut process = std::process::Command::new(version.binary())
+            .arg(server.config_file())
+            .args(["--port", "0", "--logfile", "socket.log", "--unixsocket"])
+            .arg(&socket)
+            .spawn()
+            .unwrap();
+
+        let name = format!(".redislock-{}.leases.rdb", socket.display().to_string().replace('/', "_"));
+        let found =
+            std::panic::catch_unwind(|| eventually(TIMEOUT, || socket.with_file_name(&name).exists()));
+
+        process.kill().unwrap();
+        process.wait().unwrap();
+        assert!(found.is_ok());
+    });
+}
+
+#[test]
+fn a_torn_or_foreign_file_causes_a_quarantine_and_whole_slots_still_count() {
+    type Damage = fn(&mut Vec<u8>);
+
+    let damages: [(Damage, usize); 6] = [
+        (|bytes| bytes[40] ^= 1, 2),
+        (|bytes| bytes[UNIT + 40] ^= 1, 1),
+        (|bytes| bytes.truncate(2 * UNIT + 40), 1),
+        (Vec::clear, 0),
+        (|bytes| bytes.fill(0), 0),
+        (|bytes| *bytes = b"REDIS0011 and what follows".repeat(10_000), 0),
+    ];
+
+    on_every_server(|version| {
+        for (damage, restored) in damages {
+            let server = Server::start(version);
+            server.connect().run("LOCK.MACQUIRE 2 a b anna 600000").int();
+            until_slots(&server, 2);
+            server.kill9();
+
+            let mut bytes = fs::read(server.lease_file()).unwrap();
+            damage(&mut bytes);
+            fs::write(server.lease_file(), bytes).unwrap();
+            server.restart();
+
+            assert_pauses(&server);
+            until_logged(&server, "because the lease file in dir is damaged or can't be used");
+            until_field(&server, "lock_held", &restored.to_string());
+            assert_eq!(server.info("lock_lease_file"), "ok");
+        }
+    });
+}
+
+#[test]
+fn an_unusable_file_causes_a_quarantine_and_is_written_as_soon_as_that_is_possible() {
+    on_every_server(|version| {
+        // The tests may run as root, whom no permission stops.
+        let server = Server::start(version);
+        server.terminate();
+        fs::create_dir(server.lease_file()).unwrap();
+        server.restart();
+
+        assert_pauses(&server);
+        assert_eq!(server.info("lock_lease_file"), "failing");
+        until_logged(&server, "the lease file can't be written");
+
+        server.connect().run("LOCK.QUARANTINE END").int();
+        server.connect().run("LOCK.ACQUIRE k anna 600000").int();
+        fs::remove_dir(server.lease_file()).unwrap();
+        until_slots(&server, 1);
+
+        crash(&server);
+        assert_pauses(&server);
+        assert_eq!(Holder::of(&mut server.connect(), "k").owner, b"anna");
+    });
+}
+
+#[test]
+fn servers_can_share_a_folder() {
+    on_every_server(|version| {
+        let one = Server::start(version);
+        let other = Server::builder(version).config("dir", one.dir().display()).start();
+        one.connect().run("LOCK.ACQUIRE k anna 600000").int();
+
+        crash(&other);
+        assert_grants(&other);
+        assert_eq!(LockInfo::of(&mut other.connect(), "k"), None);
+    });
+}
+
+#[test]
+fn a_second_start_by_mistake_leaves_the_file_alone() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        server.connect().run("LOCK.ACQUIRE k anna 600000").int();
+        until_slots(&server, 1);
+        let before = fs::read(server.lease_file()).unwrap();
+
+        for quarantine in ["auto", "no"] {
+            let config = fs::read_to_string(server.config_file()).unwrap();
+            let second = server.dir().join("second.conf");
+            fs::write(&second, format!("{} quarantine {quarantine}\n", config.trim_end())).unwrap();
+
+            let output = std::process::Command::new(version.binary()).arg(second).output().unwrap();
+            assert!(!output.status.success(), "the port is in use");
+            assert_eq!(fs::read(server.lease_file()).unwrap(), before);
+        }
+    });
+}
+
+#[test]
+fn after_a_change_of_dir_a_start_in_either_folder_finds_the_leases() {
+    on_every_server(|version| {
+        for is_rewritten in [false, true] {
+            let server = Server::start(version);
+            let mut client = server.connect();
+            client.run("LOCK.ACQUIRE before anna 600000").int();
+
+            let folder = server.dir().join("new");
+            let copy = folder.join(server.lease_file().file_name().unwrap());
+            fs::create_dir(&folder).unwrap();
+            cmd!(client, "CONFIG", "SET", "dir", folder.display().to_string()).assert_ok();
+
+            client.run("LOCK.ACQUIRE after anna 600000").int();
+            eventually(TIMEOUT, || slots_in(&copy) == 2);
+            until_slots(&server, 2);
+
+            if is_rewritten {
+                client.run("CONFIG REWRITE").assert_ok();
+            }
+            crash(&server);
+
+            assert_pauses(&server);
+            assert_eq!(["before", "after"].map(|key| holders(&mut server.connect(), key).len()), [1, 1]);
+        }
+    });
+}
+
+#[test]
+fn a_change_of_dir_or_port_that_is_undone_leaves_no_file_behind() {
+    on_every_server(|version| {
+        let (server, other_port) = (Server::start(version), Port::take());
+        let mut client = server.connect();
+        let copy = server.dir().join(format!(".redislock-{}.leases.rdb", other_port.number));
+
+        cmd!(client, "CONFIG", "SET", "port", other_port.number).assert_ok();
+        eventually(TIMEOUT, || copy.exists());
+
+        cmd!(client, "CONFIG", "SET", "port", server.port()).assert_ok();
+        eventually(TIMEOUT, || !copy.exists());
+        assert!(server.lease_file().exists());
+    });
+}
+
+/// `tests/stored/make-lease-file.sh` has written the file, on another boot.
+#[test]
+fn a_stored_lease_file_opens_whole() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        server.terminate();
+
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/lease-file-1/leases.rdb");
+        fs::copy(stored, server.lease_file()).unwrap();
+        server.restart();
+
+        until_logged(&server, "long leases restored from the lease file: 7");
+        assert!(!server.log().contains("damaged"));
+
+        let mut client = server.connect();
+        assert_eq!(Holder::of(&mut client, "nested").holds, 2);
+        assert_eq!(Holder::of(&mut client, b"bytes\x00\xff\n".as_slice()).owner, b"o\x00\xfe");
+        assert_eq!(Holder::of(&mut client, "k".repeat(300)).owner, b"alice");
+        assert_eq!(LockInfo::of(&mut client, "gone"), None);
+
+        let weighted = client.run("LOCK.INFO weighted");
+        assert_eq!(weighted.field("limit").int(), 10);
+        assert_eq!(weighted.field("holders").array()[0].field("permits").int(), 6);
+
+        client.run("SELECT 3").assert_ok();
+        assert_eq!(Holder::of(&mut client, "plain").owner, b"db3");
+    });
+}

@@ -1,0 +1,168 @@
+//! Which promotions have a quarantine, and when a primary tells its replicas of one.
+
+use super::support::{
+    assert_grants, assert_pauses, crash, fail_over, pair, pause, until_logged, without_pings,
+};
+use crate::support::group::{fail_over_in_cluster, until_field};
+use crate::support::{command_calls, let_tick_pass};
+use redislock_testkit::{Cluster, Port, Proxy, Server, follow, on_every_server, promote, wait_in_sync};
+
+#[test]
+fn a_lagging_replica_pauses_after_its_promotion() {
+    on_every_server(|version| {
+        let primary = Server::start(version);
+        let link = Proxy::new(primary.addr());
+        let replica = Server::builder(version).replica_of_port(link.port()).start();
+        wait_in_sync(&primary, &replica);
+
+        link.freeze(true);
+        primary.connect().run("LOCK.ACQUIRE k anna 30000").int();
+        primary.kill9();
+        promote(&replica);
+
+        assert_pauses(&replica);
+        until_logged(&replica, "quarantine after a promotion: no new holder for 30000 milliseconds");
+
+        // The pause outlasts a restart.
+        replica.connect().run("CONFIG REWRITE").assert_ok();
+        crash(&replica);
+        assert_pauses(&replica);
+    });
+}
+
+#[test]
+fn the_first_promotion_of_an_empty_server_has_no_quarantine() {
+    on_every_server(|version| {
+        let nobody = Port::take();
+        let server = Server::builder(version).replica_of_port(nobody.number).start();
+
+        promote(&server);
+        assert_grants(&server);
+    });
+}
+
+#[test]
+fn a_replica_that_starts_as_a_primary_pauses() {
+    on_every_server(|version| {
+        let (primary, replica) = (Server::start(version), Server::builder(version).save().start());
+        follow(&replica, &primary);
+
+        replica.restart();
+        assert_pauses(&replica);
+        until_logged(&replica, "because this server was in quarantine or a replica when it stopped");
+    });
+}
+
+#[test]
+fn a_failover_has_no_quarantine_and_sends_no_beacon() {
+    on_every_server(|version| {
+        let (one, other) = pair(&without_pings(version));
+        one.connect().run("LOCK.ACQUIRE k anna 30000").int();
+
+        for (primary, replica) in [(&one, &other), (&other, &one)] {
+            fail_over(primary, replica);
+
+            replica.connect().run("LOCK.ACQUIRE k ben 30000").assert_nil();
+            until_logged(replica, "no quarantine: this was a manual failover");
+            assert!(!replica.log().contains("quarantine after a promotion"));
+        }
+
+        let_tick_pass(&one);
+        wait_in_sync(&one, &other);
+        assert_eq!([&one, &other].map(|server| command_calls(server, "lock.apply") > 1), [false, false]);
+    });
+}
+
+#[test]
+fn a_crash_after_a_failover_pauses_for_the_leases_of_the_previous_primary() {
+    on_every_server(|version| {
+        let (one, other) = pair(&without_pings(version));
+        one.connect().run("LOCK.ACQUIRE k anna 30000").int();
+        fail_over(&one, &other);
+
+        other.connect().run("CONFIG REWRITE").assert_ok();
+        crash(&other);
+        assert_pauses(&other);
+    });
+}
+
+#[test]
+fn a_failover_during_a_pause_inherits_its_rest_unless_it_was_ended() {
+    on_every_server(|version| {
+        let (one, other) = pair(&without_pings(version));
+        one.connect().run("LOCK.ACQUIRE k anna 30000").int();
+
+        // After the second crash, only the lease file shows that locks were in use.
+        for _ in 0..2 {
+            crash(&one);
+            let_tick_pass(&one);
+        }
+        wait_in_sync(&one, &other);
+        let_tick_pass(&one);
+
+        fail_over(&one, &other);
+        assert_pauses(&other);
+        assert_eq!(other.info("lock_quarantine_cause"), "inherited");
+
+        assert_eq!(other.connect().run("LOCK.QUARANTINE END").int(), 1);
+        let_tick_pass(&other);
+        fail_over(&other, &one);
+        assert_grants(&one);
+    });
+}
+
+#[test]
+fn a_server_that_never_had_a_lock_sends_no_beacon_to_a_replica_without_the_module() {
+    on_every_server(|version| {
+        let (primary, replica) = pair(&Server::builder(version));
+        promote(&replica);
+        assert_pauses(&replica);
+        drop(primary);
+
+        let plain = Server::builder(version).without_module().replica_of(&replica).start();
+        wait_in_sync(&replica, &plain);
+        let_tick_pass(&replica);
+        wait_in_sync(&replica, &plain);
+
+        assert_eq!(plain.info("unexpected_error_replies"), "0");
+    });
+}
+
+#[test]
+fn a_retired_server_sends_no_beacon() {
+    on_every_server(|version| {
+        let mut primary = Server::start(version);
+        primary.connect().run("LOCK.ACQUIRE k anna 30000").int();
+
+        primary.reconfigure(|builder| builder.module_args(["retire", "yes"]));
+        crash(&primary);
+        assert!(pause(&primary) > 0);
+
+        let plain = Server::builder(version).without_module().replica_of(&primary).start();
+        wait_in_sync(&primary, &plain);
+        let_tick_pass(&primary);
+        wait_in_sync(&primary, &plain);
+        assert_eq!(plain.info("unexpected_error_replies"), "0");
+
+        // The quarantine no longer matters, so the module leaves nothing behind.
+        primary.terminate();
+        assert!(!primary.lease_file().exists());
+    });
+}
+
+#[test]
+fn a_cluster_failover_has_a_quarantine_only_if_it_is_forced() {
+    on_every_server(|version| {
+        let cluster = Cluster::start(version, 1);
+        let (one, other) = (cluster.node(0), &cluster.add_replica(0, |builder| builder));
+        one.connect().run("LOCK.ACQUIRE k anna 30000").int();
+
+        fail_over_in_cluster(other);
+        assert_eq!(pause(other), 0);
+
+        wait_in_sync(other, one);
+        one.connect().run("CLUSTER FAILOVER TAKEOVER").assert_ok();
+        until_field(one, "role", "master");
+        assert_eq!(one.info("lock_quarantine_cause"), "promotion");
+    });
+}
