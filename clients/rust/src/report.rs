@@ -45,7 +45,7 @@ impl Report {
             Self::NoMailbox { server, cause } => warn!(
                 node = server,
                 cause,
-                "LOCK.NEXT is unavailable, so each waiter needs a connection of its own. Upgrade the module to 0.3.0 or later, and grant the ACL permission +lock.next"
+                "LOCK.NEXT is unavailable, so each waiter needs a connection of its own. Grant the ACL permission +lock.next"
             ),
             Self::UnknownIdleTimeout { server } => warn!(
                 node = server,

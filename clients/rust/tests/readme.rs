@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redislock_client::{Error, Locker};
-use redislock_testkit::{Server, Version, newest_module};
+use redislock_testkit::{Server, Version, module_path};
 
 /// The code under test. It returns false if somebody else is shipping the order.
 async fn ship(locker: &Locker, key: &str, work: impl Future<Output = ()>) -> Result<bool, Error> {
@@ -67,7 +67,7 @@ fn this_file_has_the_example() {
 }
 
 fn start_server() -> Server {
-    Server::builder(Version::first()).module(newest_module()).start()
+    Server::builder(Version::first()).module(module_path()).start()
 }
 
 /// A locker that gives a busy machine time to answer, and does not retry.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::votes::Vote;
 
 /// The prefix of a [`Vote::Unreachable`] that tells a waiter to resend its request, because its mailbox has ended.
-pub const ASK_AGAIN: &str = "NOMAILBOX";
+const ASK_AGAIN: &str = "NOMAILBOX";
 
 /// The prefix of a [`Vote::Unreachable`] for a grant that too few replicas have acknowledged in time.
-pub const UNACKNOWLEDGED: &str = "acknowledged by";
+pub(crate) const UNACKNOWLEDGED: &str = "acknowledged by";
 
 /// An error that needs a reaction of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,10 +34,6 @@ pub(crate) enum Cause {
     WrongType,
     /// The node's hold count differs from the one that the request expects. A failover can lose a hold.
     WrongHoldCount,
-    /// The module is too old for one of the options.
-    UnknownOption,
-    /// Any other error with the code `ERR`. An old module may reject `RECLAIM` that way.
-    Generic,
 }
 
 impl Vote {
@@ -49,7 +45,6 @@ impl Vote {
 
     /// Returns the cause of this vote's error. `None` means that it has no error, or one that needs no special reaction.
     pub(crate) fn cause(&self) -> Option<Cause> {
-        /// The first match counts, so `ERR` comes last.
         const PREFIXES: &[(&str, Cause)] = &[
             (ASK_AGAIN, Cause::MailboxEnded),
             ("TRYAGAIN", Cause::TryAgain),
@@ -59,8 +54,6 @@ impl Vote {
             ("RETIRED", Cause::Retired),
             ("WRONGTYPE", Cause::WrongType),
             ("ERR HOLD does not fit", Cause::WrongHoldCount),
-            ("ERR unknown option", Cause::UnknownOption),
-            ("ERR", Cause::Generic),
         ];
 
         let (Self::Unreachable(message) | Self::Rejected(message)) = self else { return None };
@@ -81,8 +74,7 @@ mod tests {
     fn only_the_beginning_of_a_message_decides_its_cause() {
         let cause = |message: &str| Vote::Rejected(message.into()).cause();
 
-        assert_eq!(cause("ERR unknown option 'GT'"), Some(Cause::UnknownOption));
-        assert_eq!(cause("ERR syntax error"), Some(Cause::Generic));
+        assert_eq!(cause("DEADLOCK a waits for b"), Some(Cause::Deadlock));
         assert_eq!(cause("NOPERM no access to the key DEADLOCK"), None);
         assert_eq!(Vote::mailbox_ended().cause(), Some(Cause::MailboxEnded));
     }

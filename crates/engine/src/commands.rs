@@ -24,7 +24,7 @@ pub struct Via {
     pub number: u64,
 }
 
-/// Options that older modules don't know.
+/// Options of a command that come from its lock, and not from its terms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
     /// How many of a semaphore's permits to take. It is sent only if it is above 1.

@@ -47,9 +47,10 @@ use crate::context::Context;
 use crate::events::{Call, LockId};
 use crate::lock::Lock;
 use crate::lock::context::LockContext;
+use crate::question::Id;
 use crate::terms::Terms;
 use crate::time::Moment;
-use crate::transmit::{OwnerSharing, Transmit, TransmitId};
+use crate::transmit::{OwnerSharing, Transmit};
 
 /// The state machine for all locks of one client. It performs no I/O, and reads no clock.
 ///
@@ -77,8 +78,9 @@ struct Entry {
     lock: Lock,
     /// Its key in [`Coordinator::timers`].
     wake_at: Option<Moment>,
-    /// A driver may report a transmit's result twice. The first report removes it here, so that it counts only once.
-    unanswered: Vec<TransmitId>,
+    /// The serials of its questions. A driver may report a result twice. The first report removes the serial here, so that
+    /// it counts only once.
+    unanswered: Vec<Id>,
     owner_sharing: OwnerSharing,
 }
 

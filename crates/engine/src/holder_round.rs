@@ -15,9 +15,9 @@ use crate::votes::{Vote, Votes};
 
 /// A holder's question to all nodes. It succeeds as soon as a majority agrees.
 #[derive(Debug)]
-pub struct HolderRound {
+pub(crate) struct HolderRound {
     /// A renewed lease counts from this moment.
-    pub started: Moment,
+    pub(crate) started: Moment,
     terms: Arc<Terms>,
     awaited: Vec<Awaited>,
     votes: Votes,
@@ -33,7 +33,7 @@ struct Awaited {
 
 impl HolderRound {
     /// Asks each node for the operation that `ask_at` returns. A node for which it returns `None` is skipped.
-    pub fn start(terms: Arc<Terms>, ask_at: impl Fn(usize) -> Option<Ask>, cx: &mut Context) -> Self {
+    pub(crate) fn start(terms: Arc<Terms>, ask_at: impl Fn(usize) -> Option<Ask>, cx: &mut Context) -> Self {
         // Waiters queue at the first node. Release it last, so that the next holder finds the other nodes free.
         let mut awaited = Vec::new();
         for node in cx.order().to_vec().into_iter().rev() {
@@ -51,7 +51,7 @@ impl HolderRound {
     }
 
     /// Whether the answer with this serial belongs to this round.
-    pub fn awaits(&self, serial: Id) -> bool {
+    pub(crate) fn awaits(&self, serial: Id) -> bool {
         self.awaited.iter().any(|awaited| awaited.serial == serial)
     }
 
@@ -64,7 +64,7 @@ impl HolderRound {
     }
 
     /// Whether all nodes have answered.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.awaited.is_empty()
     }
 
@@ -73,7 +73,7 @@ impl HolderRound {
     ///
     /// A node in quarantine refuses a plain renewal. If the holder is sure that its lease has not ended, it passes its
     /// `token`, and the round reclaims the lease with it. That is not done over several nodes.
-    pub fn answer(
+    pub(crate) fn answer(
         &mut self,
         ask: Ask,
         answer: Answer,
@@ -95,7 +95,7 @@ impl HolderRound {
             return None;
         }
 
-        let vote = self.effective_vote(node, ask, vote, sent);
+        let vote = Self::effective_vote(ask, vote, sent);
         self.votes.set(node, vote);
 
         let is_certain = self.votes.are_won() || self.votes.are_lost() || self.is_complete();
@@ -107,7 +107,7 @@ impl HolderRound {
     }
 
     /// Translates the replies that mean something else to a holder than they seem to.
-    fn effective_vote(&self, node: usize, ask: Ask, vote: Vote, times_sent: u32) -> Vote {
+    fn effective_vote(ask: Ask, vote: Vote, times_sent: u32) -> Vote {
         const RELEASED: Vote = Vote::Granted(0);
 
         match (ask, vote.cause()) {
@@ -117,17 +117,13 @@ impl HolderRound {
             (Ask::Release, Some(Cause::WrongHoldCount)) => RELEASED,
             // Another value has replaced the lock, so it is lost.
             (_, Some(Cause::WrongType)) => Vote::Refused,
-            // The module is too old for RECLAIM, so its answer to the plain renewal counts.
-            (Ask::Renew { reclaim: Some(_), .. }, Some(Cause::UnknownOption | Cause::Generic)) => {
-                self.votes.get(node).cloned().unwrap_or(vote)
-            }
             _ => vote,
         }
     }
 
     /// Returns the nodes that lack the lease although a majority has renewed it. They have restarted without their
     /// data, or were unavailable. The holder should reacquire the lock there, before further nodes fail.
-    pub fn nodes_without_the_lease(&self) -> Vec<usize> {
+    pub(crate) fn nodes_without_the_lease(&self) -> Vec<usize> {
         if !self.votes.are_won() {
             return Vec::new();
         }
@@ -181,13 +177,5 @@ mod tests {
         assert_eq!(renew_in_quarantine(1, Some(7), &granted), Ok(()));
         assert!(matches!(renew_in_quarantine(1, None, &granted), Err(Error::NoQuorum { .. })));
         assert!(matches!(renew_in_quarantine(3, Some(7), &granted), Err(Error::NoQuorum { .. })));
-    }
-
-    #[test]
-    fn a_module_without_reclaim_is_a_node_in_quarantine() {
-        let result = renew_in_quarantine(1, Some(7), &Vote::Rejected("ERR unknown option 'RECLAIM'".into()));
-        assert!(
-            matches!(&result, Err(Error::NoQuorum { votes }) if votes.to_string().contains("QUARANTINE"))
-        );
     }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use redis::{Cmd, Value};
 
-use crate::cause::Cause;
 use crate::commands::{self, Options, Via};
 use crate::events::LockId;
 use crate::lease::DRIFT_DIVISOR;
@@ -56,13 +55,6 @@ pub(crate) enum ProbeMethod {
     TrialAcquire,
 }
 
-/// Tells a lock's transmits apart. The serial is not enough: a question is resent if the node rejects an option.
-#[derive(PartialEq)]
-pub(crate) struct TransmitId {
-    serial: Id,
-    options: Options,
-}
-
 /// Whether a lock's generated owner has been passed on, to another request or another process.
 ///
 /// The lock and its transmits share this flag, because a transmit can fail after its lock is gone.
@@ -94,10 +86,6 @@ impl Transmit {
         Self { question, purpose, options: Options::default() }
     }
 
-    pub(crate) fn id(&self) -> TransmitId {
-        TransmitId { serial: self.question.serial, options: self.options }
-    }
-
     /// Returns the index of the node in [`Config::nodes`](crate::Config::nodes).
     pub fn node(&self) -> usize {
         self.question.node
@@ -122,15 +110,7 @@ impl Transmit {
     }
 
     pub(crate) fn vote(&self, replies: &[Value]) -> Vote {
-        let vote = replies::vote(&self.question.terms, self.question.ask, replies);
-        let lacks_permits = self.has_permits() && vote.cause() == Some(Cause::UnknownOption);
-
-        match vote {
-            Vote::Rejected(why) if lacks_permits => {
-                Vote::Rejected(format!("permits need module 0.5.0 or later, and this server says: {why}"))
-            }
-            vote => vote,
-        }
+        replies::vote(&self.question.terms, self.question.ask, replies)
     }
 }
 
@@ -168,11 +148,6 @@ impl Transmit {
             Purpose::Cleanup { .. } | Purpose::Probe(_) => false,
         };
         self.question.terms.has_generated_owner() && !is_shared
-    }
-
-    /// Whether it is sent with `PERMITS`.
-    pub fn has_permits(&self) -> bool {
-        self.options.permits > 1 && matches!(self.question.ask, Ask::Take { .. } | Ask::Queue { .. })
     }
 
     /// Returns when a waiter's lease began at the earliest. A read of its mailbox, sent at `read_sent`, has delivered

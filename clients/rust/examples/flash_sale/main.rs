@@ -45,6 +45,6 @@ fn main() -> Outcome<()> {
             let protection = Protection::named(protection).ok_or("an unknown protection")?;
             runtime.block_on(worker::run(number, protection, freezes == "freezes", shop, nodes))
         }
-        _ => runtime.block_on(supervisor::run(&redislock_testkit::newest_module())),
+        _ => runtime.block_on(supervisor::run(&redislock_testkit::module_path())),
     }
 }

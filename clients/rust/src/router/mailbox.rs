@@ -151,7 +151,7 @@ impl Mailbox {
     }
 
     /// Stops using mailboxes for a while. Only the first time is logged.
-    pub(super) fn note_unavailable(&mut self, cause: String, cx: &mut Context) {
+    fn note_unavailable(&mut self, cause: String, cx: &mut Context) {
         if self.unavailable_until.is_none() {
             cx.reports.push(Report::NoMailbox { server: self.peer.name.clone(), cause });
         }
@@ -254,8 +254,6 @@ impl Mailbox {
         }
 
         let why = match reply {
-            // An older module does not know LOCK.NEXT. `refusal` would report that as a missing module.
-            Value::ServerError(error) if error.code() == "ERR" => Failure::Rejected(error.to_string()),
             Value::ServerError(error) => refusal(error),
             other => Failure::Rejected(format!("an answer of unknown shape: {other:?}")),
         };

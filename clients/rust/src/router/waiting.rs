@@ -4,7 +4,7 @@
 //! in the form of [`Update`]s.
 
 use redis::Value;
-use redislock_engine::{Moment, Transmit, Vote};
+use redislock_engine::{Moment, Vote};
 
 use super::bursts::REPLICA_TIMEOUT;
 use super::errors::{Failure, has_code};
@@ -57,21 +57,11 @@ impl Router {
         server: usize,
         replies: Vec<Value>,
     ) {
-        let mailbox = &mut self.servers[server].mailbox;
-
-        // An old module rejects VIA as an unknown option. But if the request has PERMITS, the error may mean that option.
-        // It then proves nothing about VIA, and resending would fail again.
-        let has_permits = self.requests[id].transmit().is_some_and(Transmit::has_permits);
-        let lacks_via = |details: &str| details.starts_with("unknown option") && !has_permits;
-
-        match &replies[0] {
-            reply if has_code(reply, "NOMAILBOX") => mailbox.note_server_waits_for_replicas(),
-            Value::ServerError(error) if error.details().is_some_and(lacks_via) => {
-                mailbox.note_unavailable(error.to_string(), &mut self.cx);
-            }
-            _ => return self.finish(id, Ok(replies)),
+        if !has_code(&replies[0], "NOMAILBOX") {
+            return self.finish(id, Ok(replies));
         }
 
+        self.servers[server].mailbox.note_server_waits_for_replicas();
         self.requests[id].mark_not_run(&mut self.cx);
         self.send_again(id);
     }

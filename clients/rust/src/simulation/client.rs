@@ -98,8 +98,6 @@ pub(super) struct Client {
     /// The server behind each of its nodes.
     pub(super) servers: Vec<usize>,
     pub(super) workload: Workload,
-    /// Clients of version 0.4 never find out that a lock is free while they wait.
-    pub(super) probes: bool,
     pub(super) paused_until: Nanos,
     /// When its latest acquisition began, and with which options.
     pub(super) waiting_since: Nanos,
@@ -141,7 +139,6 @@ impl Client {
             dispatcher: Dispatcher::new(config, router),
             servers: (0..nodes).collect(),
             workload,
-            probes: true,
             paused_until: 0,
             waiting_since: 0,
             terms,

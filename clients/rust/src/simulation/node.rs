@@ -181,8 +181,8 @@ pub(super) struct Node {
     pub(super) replies: Vec<(Sender, Reply)>,
     pub(super) mailboxes: Vec<Mailbox>,
     pub(super) mailboxes_made: u64,
-    /// Whether its module is one without mailboxes and `GT`.
-    pub(super) is_old: bool,
+    /// Whether the clients' ACL user lacks the permission for `LOCK.NEXT` here.
+    pub(super) denies_mailboxes: bool,
     counter: u64,
     quarantine_until: Nanos,
     pub(super) up: bool,
@@ -203,7 +203,7 @@ impl Node {
             replies: Vec::new(),
             mailboxes: Vec::new(),
             mailboxes_made: 0,
-            is_old: false,
+            denies_mailboxes: false,
             counter: 0,
             quarantine_until: 0,
             up: true,
@@ -335,8 +335,8 @@ impl Node {
             return Some(Reply::Error("BUSY"));
         }
         match command.ask {
-            Ask::Other if command.reads_mailbox && self.is_old => {
-                return Some(Reply::Error("ERR unknown command 'LOCK.NEXT'"));
+            Ask::Other if command.reads_mailbox && self.denies_mailboxes => {
+                return Some(Reply::Error("NOPERM"));
             }
             Ask::Other if command.reads_mailbox => return self.read(now, sender, command.via),
             Ask::Other if command.reads_holders => return Some(self.show_holders()),
@@ -344,9 +344,6 @@ impl Node {
                 let reply = self.take(now, Waiter { owner, command, ends: None, sender });
                 self.release_all(owner);
                 return reply;
-            }
-            Ask::Renew { .. } if command.has_gt && self.is_old => {
-                return Some(Reply::Error("ERR unknown option 'GT'"));
             }
             Ask::Other => return Some(Reply::NoIdleLimit),
             Ask::Ping => {}

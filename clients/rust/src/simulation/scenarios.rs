@@ -219,17 +219,6 @@ fn without_lock_info_a_stale_lease_at_a_later_node_traps_no_waiter_of_a_busy_loc
 }
 
 #[test]
-fn older_clients_wait_for_a_stale_lease_and_then_get_their_turn() {
-    for seed in seeds(1) {
-        let only_older = with_stale_lease(six_clients(3, seed).with_older_clients(6), 0, ms(10_000));
-        assert!(only_older.longest_gap > ms(9000), "seed {seed}");
-
-        let mixed = with_stale_lease(six_clients(3, seed).with_older_clients(3), 0, ms(10_000));
-        assert!(mixed.longest_gap < ms(2200) && mixed.starved.is_empty(), "seed {seed}");
-    }
-}
-
-#[test]
 fn nobody_leaves_a_long_queue_that_moves() {
     for seed in seeds(1) {
         // A hold of 745 ms is in step with the probes.

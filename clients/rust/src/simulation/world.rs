@@ -88,8 +88,8 @@ impl World {
         for index in 0..nodes as u64 {
             let clock = random_clock(&mut rng, faults);
             let mut node = Node::new(clock.rate, clock.wall_micros);
-            // With faults, every fourth node has an old module. The seed decides which.
-            node.is_old = faults.crashes && (seed + index) % 4 == 3;
+            // With faults, every fourth node denies mailboxes. The seed decides which.
+            node.denies_mailboxes = faults.crashes && (seed + index) % 4 == 3;
             all_nodes.push(node);
         }
 
@@ -137,12 +137,6 @@ impl World {
     /// The clients list the nodes in three different orders.
     pub(super) fn with_three_spellings(mut self) -> Self {
         self.clients.iter_mut().enumerate().for_each(|(id, client)| client.servers.rotate_left(id % 3));
-        self
-    }
-
-    /// The first `count` clients never leave a queue, like those of version 0.4.
-    pub(super) fn with_older_clients(mut self, count: usize) -> Self {
-        self.clients.iter_mut().take(count).for_each(|client| client.probes = false);
         self
     }
 

@@ -7,7 +7,7 @@ where
     O: std::future::Future<Output = Result<(), Box<dyn std::error::Error>>>,
 {
     let settings = redislock_testkit::Server::builder(redislock_testkit::Version::first());
-    let server = settings.module(redislock_testkit::newest_module()).start();
+    let server = settings.module(redislock_testkit::module_path()).start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     if let Err(error) = runtime.block_on(example(server.url())) {
         panic!("{error}");
@@ -20,7 +20,7 @@ where
     F: FnOnce(String) -> Result<(), Box<dyn std::error::Error>>,
 {
     let settings = redislock_testkit::Server::builder(redislock_testkit::Version::first());
-    let server = settings.module(redislock_testkit::newest_module()).start();
+    let server = settings.module(redislock_testkit::module_path()).start();
     if let Err(error) = example(server.url()) {
         panic!("{error}");
     }

@@ -33,7 +33,7 @@ impl Lock {
     }
 
     /// Serials only rise, so a round's questions are above the serial that was drawn when it began.
-    pub(super) fn is_of_latest_round(&self, serial: Id) -> bool {
+    fn is_of_latest_round(&self, serial: Id) -> bool {
         serial > self.serial_before_latest_round
     }
 

@@ -18,7 +18,6 @@ use crate::{at, error, ms, words};
 struct Node {
     holder: Option<Holder>,
     counter: u64,
-    knows_gt: bool,
 }
 
 struct Holder {
@@ -35,9 +34,6 @@ impl Node {
         };
         let number: u64 = argument.parse().unwrap_or(0);
         let has_gt = options.iter().any(|option| option == "GT");
-        if has_gt && !self.knows_gt {
-            return error("ERR unknown option 'GT'");
-        }
 
         self.holder.take_if(|holder| holder.deadline <= now);
         if name == "LOCK.ACQUIRE" && self.holder.is_none() {
@@ -217,7 +213,7 @@ impl Driver {
 /// Runs one history, in which two drivers compete on one to five nodes.
 fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let new_node = |_| Node { holder: None, counter: rng.random_range(0..1000), knows_gt: rng.random() };
+    let new_node = |_| Node { holder: None, counter: rng.random_range(0..1000) };
     let mut nodes: Vec<Node> = (0..=seed % 5).map(new_node).collect();
     let mut drivers = [(); 2].map(|()| Driver::new(nodes.len(), &mut rng));
 

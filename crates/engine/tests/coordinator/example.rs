@@ -5,13 +5,13 @@
 mod plain_redis;
 
 use redislock_engine::Terms;
-use redislock_testkit::{LockInfo, Server, Version, eventually, newest_module};
+use redislock_testkit::{LockInfo, Server, Version, eventually, module_path};
 
 use crate::ms;
 
 #[test]
 fn it_waits_takes_renews_and_releases_while_a_node_is_down() {
-    let servers = [(); 3].map(|()| Server::builder(Version::first()).module(newest_module()).start());
+    let servers = [(); 3].map(|()| Server::builder(Version::first()).module(module_path()).start());
     let urls: Vec<String> = servers.iter().map(Server::url).collect();
     let [down, running @ ..] = &servers;
     let locks = || running.iter().filter_map(|server| LockInfo::of(&mut server.connect(), "k"));

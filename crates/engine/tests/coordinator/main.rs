@@ -2,7 +2,6 @@
 
 mod careless;
 mod example;
-mod parts;
 mod rules;
 
 use std::time::Duration;

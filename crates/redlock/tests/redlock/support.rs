@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redislock_redlock::Redlock;
 use redislock_testkit::{
-    Builder, Holder, LockInfo, Proxy, Server, Version, cmd, eventually, login, newest_module, waiters,
+    Builder, Holder, LockInfo, Proxy, Server, Version, cmd, eventually, login, module_path, waiters,
 };
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
@@ -38,7 +38,7 @@ pub(crate) fn runtime() -> Runtime {
 
 /// Starts nodes, and returns them in the order in which clients queue at them.
 pub(crate) fn start_with<const N: usize>(settings: impl Fn(Builder) -> Builder) -> [Server; N] {
-    let start = |()| settings(Server::builder(Version::first()).module(newest_module())).start();
+    let start = |()| settings(Server::builder(Version::first()).module(module_path())).start();
 
     let mut servers = [(); N].map(start);
     servers.sort_by_key(Server::port);

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use redislock_testkit::{Builder, Server, Version, heed_signals, login, newest_module};
+use redislock_testkit::{Builder, Server, Version, heed_signals, login, module_path};
 use serde_json::Value;
 
 use crate::support::{code, redislock, text};
@@ -15,7 +15,7 @@ pub(crate) fn good(version: Version) -> Builder {
         include_str!("../../../../../redis.conf.example").lines().filter_map(|line| line.split_once(' '));
     let settings =
         example.filter(|(name, _)| !name.starts_with('#') && !matches!(*name, "loadmodule" | "port"));
-    let server = Server::builder(version).module(newest_module()).config("maxmemory", "200mb");
+    let server = Server::builder(version).module(module_path()).config("maxmemory", "200mb");
     settings.fold(server, |server, (name, value)| server.config(name, value))
 }
 

@@ -14,7 +14,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{Builder, Reply, Server, Version, heed_signals, newest_module};
+use redislock_testkit::{Builder, Reply, Server, Version, heed_signals, module_path};
 pub(crate) use terminal::Terminal;
 
 /// Long enough for everything that happens soon, on a busy machine, too. Only there so that a test ends.
@@ -29,7 +29,7 @@ pub(crate) fn ms(millis: u64) -> Duration {
 /// Each test begins with a server. From then on the signals that it sends have their effect.
 pub(crate) fn settings() -> Builder {
     heed_signals();
-    Server::builder(Version::first()).module(newest_module())
+    Server::builder(Version::first()).module(module_path())
 }
 
 pub(crate) fn server() -> Server {

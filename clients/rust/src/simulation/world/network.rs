@@ -205,11 +205,6 @@ impl World {
             return Some(Reply::Error("NOPERM no permissions"));
         }
 
-        // To imitate a client that does not probe, its probes learn nothing.
-        if command.reads_holders && !self.clients[id.client].probes {
-            return Some(Reply::Null);
-        }
-
         self.nodes[server].run(self.now, owner, id.sender(), command)
     }
 

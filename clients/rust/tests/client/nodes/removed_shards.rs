@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use redislock_client::{Error, Locker};
-use redislock_testkit::{Cluster, Server, Version, cmd, newest_module, slot_of};
+use redislock_testkit::{Cluster, Server, Version, cmd, module_path, slot_of};
 
 use crate::support::*;
 
@@ -21,7 +21,7 @@ struct Shards {
 
 impl Shards {
     fn start() -> Self {
-        let module = newest_module();
+        let module = module_path();
         let cluster = Cluster::start_with(Version::first(), 2, |builder| builder.module(&module));
         let old = cluster.node_for_key("k");
 
