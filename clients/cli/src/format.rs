@@ -4,20 +4,14 @@ use std::time::Duration;
 
 use redislock_client::Owner;
 
-/// Escapes control characters and invalid UTF-8, so that any key is readable and can't send commands to the terminal.
-pub(crate) fn escaped(bytes: &[u8]) -> String {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.escape_debug().to_string(),
-        Err(_) => bytes.escape_ascii().to_string(),
-    }
-}
+pub(crate) use crate::escapes::escaped;
 
 /// An escaped owner. For another library's lock, the module reports an empty one.
 pub(crate) fn owner(owner: &[u8]) -> String {
     if owner.is_empty() { "somebody unknown".to_owned() } else { escaped(owner) }
 }
 
-/// Like [`escaped`], but it leaves quotes and backslashes as they are, since a label is text for people.
+/// Like [`escaped`], but it never escapes quotes and backslashes, since nobody passes a label back.
 pub(crate) fn label(label: &str) -> String {
     const NOT_ESCAPED: [char; 3] = ['\\', '\'', '"'];
     let mut shown = String::new();

@@ -305,7 +305,8 @@ fn is_host(text: &str) -> bool {
     text.starts_with('[') || (is_name && !host.is_empty() && text.parse::<u16>().is_err())
 }
 
-fn without_password(node: &str) -> String {
+/// Returns a node as a message may show it, even if it can't be read.
+pub fn without_password(node: &str) -> String {
     let (scheme, rest) = split_scheme(node);
     // `?pass=...` of a socket, or `password=...` as other clients have it.
     if let Some((start, _)) = rest.split_once('=').filter(|_| rest.starts_with('/') || !rest.contains('@')) {

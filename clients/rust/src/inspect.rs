@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use redis::{Cmd, FromRedisValue, ParsingError, Value, cmd};
 use redislock_engine::{Error, Vote, Votes};
 
@@ -199,7 +199,8 @@ impl Locker {
     /// Ends leases by force, and returns how many ended at each node. A holder notices that at its next renewal.
     ///
     /// Without `owner`, it ends all leases of the key. With `owner`, it ends only that owner's. Also pass the `fence`
-    /// that you saw, so that a newer grant is left alone.
+    /// that you saw, so that a newer grant is left alone. Independent nodes can have different tokens for one grant. So if
+    /// any node has this owner with this token, the owner's lease ends at every node.
     ///
     /// # Errors
     /// [`Error::Configuration`] if you pass a fence without an owner.
@@ -222,14 +223,19 @@ impl Locker {
         if owner.is_none() && fence.is_some() {
             return Err(Error::Configuration("break_lock needs an owner if you pass a fence".into()));
         }
-        let command = cmd("LOCK.BREAK").arg(key.as_ref()).arg(owner.map(Owner::as_bytes)).arg(fence).take();
+
+        let key = key.as_ref();
+        let owner = owner.map(Owner::as_bytes);
+        let mut servers = self.servers_of(key);
 
         // A second LOCK.BREAK could hit the next holder, so it is sent once. Only a single node is waited for.
-        let mut servers = self.servers_of(key);
         if let [server] = &mut servers[..] {
             server.is_patient = true;
+        } else if let (Some(owner), Some(fence)) = (owner, fence) {
+            return Ok(break_grant(servers, key, owner, fence).await);
         }
-        Ok(ask_each(servers, &command).await)
+
+        Ok(ask_each(servers, &lock_break(key, owner, fence)).await)
     }
 
     /// Repeats a query while so many nodes are out of reach that the others are no majority.
@@ -244,6 +250,61 @@ impl Locker {
         };
         self.driver.for_this_process().retrying(query, is_outage).await
     }
+}
+
+fn lock_break(key: &[u8], owner: Option<&[u8]>, fence: Option<u64>) -> Cmd {
+    cmd("LOCK.BREAK").arg(key).arg(owner).arg(fence).take()
+}
+
+/// Ends an owner's lease at all these independent servers, if one of them has it with this token.
+async fn break_grant(
+    servers: Vec<Server>,
+    key: &[u8],
+    owner: &[u8],
+    fence: u64,
+) -> Vec<(String, Result<u64, Vote>)> {
+    let read_info = cmd("LOCK.INFO").arg(key).take();
+    let break_this_token = lock_break(key, Some(owner), Some(fence));
+
+    let (infos, counts) =
+        join(ask_each(servers.clone(), &read_info), ask_each(servers.clone(), &break_this_token)).await;
+
+    if !counts.iter().any(|(_, count)| matches!(count, Ok(1..))) {
+        return counts;
+    }
+
+    let mut requests = Vec::new();
+
+    for (server, ((_, info), (node, count))) in servers.iter().zip(infos.into_iter().zip(counts)) {
+        requests.push(async move {
+            match count {
+                Ok(0) => (node, break_lease_in(info, server, key, owner).await),
+                count => (node, count),
+            }
+        });
+    }
+
+    join_all(requests).await
+}
+
+/// Ends the lease that `info` has shown. Naming its token spares a grant that the owner has got since.
+async fn break_lease_in(
+    info: Result<Option<LockInfo>, Vote>,
+    server: &Server,
+    key: &[u8],
+    owner: &[u8],
+) -> Result<u64, Vote> {
+    let fence = match info {
+        Ok(lock) => match lock.into_iter().flat_map(|lock| lock.holders).find(|holder| holder.owner == owner)
+        {
+            Some(lease) => Some(lease.fence),
+            None => return Ok(0),
+        },
+        // The user may lack the permission for LOCK.INFO.
+        Err(_) => None,
+    };
+
+    server.query(&lock_break(key, Some(owner), fence)).await
 }
 
 async fn ask_each<T: FromRedisValue>(servers: Vec<Server>, command: &Cmd) -> Vec<(String, Result<T, Vote>)> {

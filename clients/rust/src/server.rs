@@ -96,6 +96,11 @@ impl Server {
                 shards.push(Self { name, slot: Some(range.first), ..any.clone() });
             }
         }
+
+        // Callers would take a cluster without servers for one without locks.
+        if shards.is_empty() {
+            return Err(Vote::Unreachable("the server knows no slots".into()));
+        }
         Ok(shards)
     }
 }

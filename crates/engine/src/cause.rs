@@ -1,7 +1,8 @@
-//! Classifies the error messages in votes.
+//! Classifies the servers' errors, for the engine, the client and the CLI.
 //!
-//! A [`Vote`] carries an error as text, because applications show it. But some errors need a reaction of their own.
-//! [`Vote::cause`] is the only function that parses that text. All other code matches on the [`Cause`].
+//! [`Vote::from_error`] decides whether a retry can help. A [`Vote`] carries the error as text, because applications show
+//! it. But some errors need a reaction of their own. [`Vote::cause`] is the only function that parses that text. All other
+//! code matches on the [`Cause`].
 
 use std::time::Duration;
 
@@ -13,9 +14,13 @@ const ASK_AGAIN: &str = "NOMAILBOX";
 /// The prefix of a [`Vote::Unreachable`] for a grant that too few replicas have acknowledged in time.
 pub(crate) const UNACKNOWLEDGED: &str = "acknowledged by";
 
+/// What a server's reply becomes if it shows that the module is missing.
+const NO_MODULE: &str = "ERR the module redislock is not loaded";
+
 /// An error that needs a reaction of its own.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// The mailbox, through which a waiter expected its outcome, no longer exists.
     MailboxEnded,
     /// The wait has to be resent: its slot has moved within a cluster, or its grant expired before we read it.
@@ -34,9 +39,36 @@ pub(crate) enum Cause {
     WrongType,
     /// The node's hold count differs from the one that the request expects. A failover can lose a hold.
     WrongHoldCount,
+    /// The module is older than this library.
+    UnknownOption,
+    /// The server has not loaded the module.
+    NoModule,
 }
 
 impl Vote {
+    /// Returns the vote for an error reply, which begins with its code: [`Vote::Unreachable`] if the error is transient,
+    /// [`Vote::Held`] for `HELD`, and otherwise [`Vote::Rejected`].
+    #[doc(hidden)]
+    pub fn from_error(error: String) -> Self {
+        let (code, details) = error.split_once(' ').unwrap_or((&error, ""));
+
+        match code {
+            "HELD" => match details.split(' ').next().and_then(|fence| fence.parse().ok()) {
+                Some(fence) => Self::Held(fence),
+                None => Self::Rejected(error),
+            },
+            "QUEUEFULL" | "QUARANTINE" | "UNBLOCKED" | "LOADING" | "READONLY" | "MASTERDOWN"
+            | "NOREPLICAS" | "MISCONF" | "OOM" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" | "BUSY"
+            | "NOMAILBOX" => Self::Unreachable(error),
+            "ERR" if details.starts_with("max number of clients") => Self::Unreachable(error),
+            "ERR" if shows_missing_module(details) => Self::Rejected(NO_MODULE.to_owned()),
+            "NOAUTH" => Self::Rejected(
+                "NOAUTH the server wants a password, as in redis://:PASSWORD@HOST:PORT".to_owned(),
+            ),
+            _ => Self::Rejected(error),
+        }
+    }
+
     /// Returns the vote that a driver reports for a request whose mailbox has ended.
     #[doc(hidden)]
     pub fn mailbox_ended() -> Self {
@@ -44,7 +76,8 @@ impl Vote {
     }
 
     /// Returns the cause of this vote's error. `None` means that it has no error, or one that needs no special reaction.
-    pub(crate) fn cause(&self) -> Option<Cause> {
+    #[doc(hidden)]
+    pub fn cause(&self) -> Option<Cause> {
         const PREFIXES: &[(&str, Cause)] = &[
             (ASK_AGAIN, Cause::MailboxEnded),
             ("TRYAGAIN", Cause::TryAgain),
@@ -54,6 +87,8 @@ impl Vote {
             ("RETIRED", Cause::Retired),
             ("WRONGTYPE", Cause::WrongType),
             ("ERR HOLD does not fit", Cause::WrongHoldCount),
+            ("ERR unknown option", Cause::UnknownOption),
+            (NO_MODULE, Cause::NoModule),
         ];
 
         let (Self::Unreachable(message) | Self::Rejected(message)) = self else { return None };
@@ -64,6 +99,14 @@ impl Vote {
         }
         PREFIXES.iter().find(|(prefix, _)| message.starts_with(prefix)).map(|(_, cause)| *cause)
     }
+}
+
+/// Such a server only says that it does not know the command, or the type that SCAN asks for.
+fn shows_missing_module(details: &str) -> bool {
+    let is_unknown_command = details.starts_with("unknown command") && details.contains("LOCK.");
+    let is_unknown_type = details.starts_with("unknown type name") && details.contains("redislock");
+
+    is_unknown_command || is_unknown_type
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Finds the key and the owner that the user means, as `query/lock.rs` does, but waits out an outage.
+//! Reads the holders of a lock, to find the key and the owner that the user means. Unlike `query/lock.rs`, it waits out an
+//! outage.
 //!
 //! A node that is down knows no names. Without retries, the command would choose the wrong spelling, and report a lock as
 //! lost that is still held.
@@ -6,32 +7,12 @@
 use super::requests::{NodeFailure, gather, read_holders};
 use super::retries::Nodes;
 use crate::args::EXEC_NODE_TIMEOUT;
-use crate::args::name::Name;
 use crate::client::{Server, majority_of};
 use crate::exit::Failure;
 use crate::query::holders::Holders;
-use crate::query::owner_name;
-
-/// Returns the key that a typed name means. The nodes are asked only if the name has escapes.
-pub(super) async fn resolve_key(nodes: &mut Nodes, name: &Name) -> Result<Vec<u8>, Failure> {
-    let has_lock = async |key: &[u8]| {
-        let answers = holders_at_nodes(nodes, key).await?;
-        Ok(answers.iter().any(|holders| holders.is_in_use))
-    };
-
-    name.resolve(has_lock).await
-}
-
-/// Returns the owner that a typed name means. The name may have escapes, and may lack the label.
-pub(super) async fn resolve_owner(nodes: &mut Nodes, key: &[u8], name: &Name) -> Result<Vec<u8>, Failure> {
-    let answers = holders_at_nodes(nodes, key).await?;
-    let owners: Vec<&[u8]> = answers.iter().flat_map(Holders::owners).collect();
-
-    owner_name::resolve(name, &owners)
-}
 
 /// Returns the holders at each node. A node that refuses the command for good is left out.
-async fn holders_at_nodes(nodes: &mut Nodes, key: &[u8]) -> Result<Vec<Holders>, Failure> {
+pub(super) async fn holders_at_nodes(nodes: &mut Nodes, key: &[u8]) -> Result<Vec<Holders>, Failure> {
     loop {
         let servers = nodes.servers_of(key);
         let requests = servers.iter().map(|server| holders_at(server, key));

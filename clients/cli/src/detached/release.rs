@@ -3,7 +3,7 @@
 //! If a retry finds the lease gone, the unanswered attempt may have ended it. But the lease may also have expired long ago,
 //! and that attempt may never have run, as when a planned failover pauses writes. So each attempt first asks for the holders.
 
-use super::requests::{Cause, NodeFailure, read_holders, send};
+use super::requests::{Cause, NodeFailure, change_lease, read_holders};
 use crate::client::Server;
 use crate::client::redis::cmd;
 
@@ -27,10 +27,9 @@ impl Release {
         let holders = read_holders(server, key).await?;
         let command = cmd("LOCK.RELEASE").arg(key).arg(owner).arg("ALL").take();
 
-        // The reply is a number, or Null if the owner does not hold the lock.
-        let failure = match send::<Option<u64>>(server, command).await {
-            Ok(Some(_)) => return Ok(true),
-            Ok(None) => return self.interpret_null(server),
+        let failure = match change_lease(server, command).await {
+            Ok(true) => return Ok(true),
+            Ok(false) => return self.interpret_null(server),
             Err(failure) => failure,
         };
 

@@ -6,17 +6,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use redislock_engine::Cause as ErrorCause;
 use tokio::time::sleep;
 
-use crate::client::redis::{Cmd, FromRedisValue, cmd};
+use crate::client::redis::{Cmd, cmd};
 use crate::client::{Server, Vote, node_failure};
 use crate::exit::{Failure, UNAVAILABLE};
 use crate::query::holders::Holders;
-use crate::query::{self, Answer, classify_refusal};
-
-/// The library reports these mistakes in the configuration as an unreachable node. But waiting does not fix them.
-const SYMPTOMS_OF_MISTAKES: [&str; 4] =
-    ["invalid peer certificate", "received fatal alert", "knows no such service", "DB index is out of range"];
+use crate::query::{self, Answer};
 
 /// Why a command has given no result.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,17 +43,19 @@ impl NodeFailure {
 
     /// The server has replied with this error.
     pub(super) fn refused(server: &Server, error: String) -> Self {
-        let Some(millis) = quarantine_millis(&error) else {
-            return Self::new(server, Cause::Refused, &classify_refusal(error));
-        };
+        let vote = Vote::from_error(error);
 
-        // The server's own text advises RECLAIM, which this program does not send.
-        let why = format!(
-            "QUARANTINE {millis} milliseconds remaining: this server may have lost locks, so it renews none until then"
-        );
-        let left = Duration::from_millis(millis);
-
-        Self::new(server, Cause::Quarantine { left }, &Vote::Unreachable(why))
+        match vote.cause() {
+            Some(ErrorCause::Quarantine { remaining: Some(left) }) => {
+                // The server's own text advises RECLAIM, which this program does not send.
+                let why = format!(
+                    "QUARANTINE {} milliseconds remaining: this server may have lost locks, so it renews none until then",
+                    left.as_millis()
+                );
+                Self::new(server, Cause::Quarantine { left }, &Vote::Unreachable(why))
+            }
+            _ => Self::new(server, Cause::Refused, &vote),
+        }
     }
 
     /// The server has replied, but that does not show the outcome, for this reason.
@@ -71,15 +70,8 @@ impl NodeFailure {
     }
 
     pub(super) fn is_transient(&self) -> bool {
-        let is_mistake = SYMPTOMS_OF_MISTAKES.iter().any(|symptom| self.failure.message.contains(symptom));
-
-        self.failure.code == UNAVAILABLE && self.cause != Cause::Ambiguous && !is_mistake
+        self.failure.code == UNAVAILABLE && self.cause != Cause::Ambiguous
     }
-}
-
-/// The number in the error `QUARANTINE <ms> ...`.
-fn quarantine_millis(error: &str) -> Option<u64> {
-    error.strip_prefix("QUARANTINE ")?.split(' ').next()?.parse().ok()
 }
 
 /// Names each node that has failed, with its reason.
@@ -99,18 +91,30 @@ pub(super) async fn ping(server: &Server) -> Result<(), NodeFailure> {
 
 /// Asks who holds the lock. Like [`ping`], this also shows that the server is reachable.
 pub(super) async fn read_holders(server: &Server, key: &[u8]) -> Result<Answer<Holders>, NodeFailure> {
-    Holders::read(server, key).await.map_err(|why| NodeFailure::new(server, Cause::NotSent, &why))
+    match Holders::read(server, key).await {
+        Ok(Err(error)) if is_wrong_type(&error) => Ok(Ok(Holders::default())),
+        Ok(answer) => Ok(answer),
+        Err(why) => Err(NodeFailure::new(server, Cause::NotSent, &why)),
+    }
 }
 
-/// Sends one command, at most once, and decodes its reply.
+/// Sends LOCK.RENEW or LOCK.RELEASE, at most once. Returns whether the owner has held the lock.
 ///
 /// The library's error does not say whether it has written a command. So call this only right after [`ping`] or
 /// [`read_holders`] has succeeded.
-pub(super) async fn send<T: FromRedisValue>(server: &Server, command: Cmd) -> Result<T, NodeFailure> {
-    match query::send(server, command).await {
-        Ok(answer) => answer.map_err(|error| NodeFailure::refused(server, error)),
+pub(super) async fn change_lease(server: &Server, command: Cmd) -> Result<bool, NodeFailure> {
+    // The reply is a number, or Null if the owner does not hold the lock.
+    match query::send::<Option<u64>>(server, command).await {
+        Ok(Ok(number)) => Ok(number.is_some()),
+        Ok(Err(error)) if is_wrong_type(&error) => Ok(false),
+        Ok(Err(error)) => Err(NodeFailure::refused(server, error)),
         Err(why) => Err(NodeFailure::new(server, Cause::Unanswered, &why)),
     }
+}
+
+/// Whether the key holds other data, as after a SET over the lock. Then nobody holds the lock.
+fn is_wrong_type(error: &str) -> bool {
+    Vote::from_error(error.to_owned()).cause() == Some(ErrorCause::WrongType)
 }
 
 /// Runs requests concurrently until their results are `enough`, and gives the other ones `extra_time`. So a node that hangs

@@ -22,7 +22,8 @@ pub(crate) async fn check(lock: &Lock, exec: &Exec) -> Result<(), Failure> {
     // The grant shows that the TTL is allowed.
     let Some(time) = exec.hold_at_least.filter(|time| *time > exec.request.ttl) else { return Ok(()) };
 
-    let refusal = refusal_of_nodes(lock, &exec.request.keys[0], time);
+    let keys = exec.request.exact_keys();
+    let refusal = refusal_of_nodes(lock, &keys[0], time);
     let Ok(Some(refusal)) = tokio::time::timeout(lock.validity() / VALIDITY_DIVISOR, refusal).await else {
         return Ok(());
     };
@@ -33,7 +34,7 @@ pub(crate) async fn check(lock: &Lock, exec: &Exec) -> Result<(), Failure> {
 }
 
 /// Returns as soon as the outcome is certain, so that a node that hangs does not delay the job.
-async fn refusal_of_nodes(lock: &Lock, key: &str, time: Duration) -> Option<String> {
+async fn refusal_of_nodes(lock: &Lock, key: &[u8], time: Duration) -> Option<String> {
     let servers = lock.servers();
     let majority = majority_of(servers.len());
 
@@ -56,7 +57,7 @@ async fn refusal_of_nodes(lock: &Lock, key: &str, time: Duration) -> Option<Stri
     None
 }
 
-async fn refusal_of(server: &Server, lock: &Lock, key: &str, time: Duration) -> Option<String> {
+async fn refusal_of(server: &Server, lock: &Lock, key: &[u8], time: Duration) -> Option<String> {
     // No lease has the token 0. So the server checks the TTL and changes nothing, and no further permission is needed.
     let owner = lock.exact_owner().into_encoded_bytes();
     let renewal = cmd("LOCK.RENEW").arg((key, owner, millis(time), "RECLAIM", 0)).take();

@@ -17,7 +17,7 @@ use crate::client::redis::cmd;
 use crate::client::{Client, Error, Server, Vote};
 use crate::exit::{Failure, UNAVAILABLE};
 use crate::query::holders::Holders;
-use crate::query::{self, Fields, classify_refusal};
+use crate::query::{self, Fields};
 
 /// `--nonblock` outlasts an outage of this length, as the library's request does.
 const NONBLOCKING_LIMIT: Duration = Duration::from_secs(5);
@@ -33,8 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// If the owner holds one of them, or if too few nodes have answered by the end of the wait.
 pub(super) async fn check(
     client: &Client,
-    keys: &[String],
-    owner: &str,
+    keys: &[Vec<u8>],
+    owner: &[u8],
     wait: Wait,
 ) -> Result<Wait, Failure> {
     let limit = match wait {
@@ -44,7 +44,7 @@ pub(super) async fn check(
     };
 
     let began = Instant::now();
-    let checks = keys.iter().map(|key| check_key(client, key.as_bytes(), owner.as_bytes(), limit));
+    let checks = keys.iter().map(|key| check_key(client, key, owner, limit));
     try_join_all(checks).await?;
 
     Ok(rest_of(wait, began.elapsed()))
@@ -114,7 +114,7 @@ async fn vote_of(server: &Server, key: &[u8], owner: &[u8]) -> Vote {
 
     let vote = match answer {
         Ok(Ok(holders)) => holders.lease_of(owner).map_or(Vote::Refused, |lease| Vote::Held(lease.fence)),
-        Ok(Err(error)) => classify_refusal(error),
+        Ok(Err(error)) => Vote::from_error(error),
         Err(why) => return why,
     };
 

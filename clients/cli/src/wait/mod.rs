@@ -61,7 +61,7 @@ async fn attempt(
 /// Without a warning, a majority of the other nodes would hide a misconfigured one until one more node fails.
 /// This never returns, so that `select!` can run it alongside the real work.
 async fn warn_of_misconfigured_nodes(client: &Client, request: &Request, output: Output) -> Infallible {
-    for why in client.misconfigured_nodes(&request.keys[0]).await {
+    for why in client.misconfigured_nodes(&request.exact_keys()[0]).await {
         output.warn(&why);
     }
 
@@ -77,16 +77,16 @@ async fn acquire(client: &Client, request: &Request, args: &Args) -> Result<Lock
         never = show_wait(client, request, args.output()), if waits => match never {},
     };
 
-    result.map_err(|failure| with_conflict_status(failure, request, args.output()))
+    result.map_err(|failure| with_conflict_status(failure, request))
 }
 
 async fn request_lock(client: &Client, request: &Request, args: &Args) -> Result<Lock, Failure> {
     // Nobody else has a generated owner.
-    let wait = match &request.owner {
+    let wait = match request.exact_owner() {
         Some(owner) => {
             // The check can wait for the servers, which must not hide a mistake.
             client.validate(request, args)?;
-            chosen_owner::check(client, &request.keys, owner, request.wait()).await?
+            chosen_owner::check(client, &request.exact_keys(), &owner, request.wait()).await?
         }
         None => request.wait(),
     };
@@ -101,7 +101,7 @@ async fn request_lock(client: &Client, request: &Request, args: &Args) -> Result
 
     if is_held_by_others
         && args.output().reports(request.conflict_exit_code)
-        && let Some(holders) = refusal::name_holders(client, &request.keys).await
+        && let Some(holders) = refusal::name_holders(client, &request.exact_keys()).await
     {
         failure.message = format!("{}. Held by {holders}", failure.message);
     }
@@ -110,15 +110,12 @@ async fn request_lock(client: &Client, request: &Request, args: &Args) -> Result
 }
 
 /// If the lock was not granted, this names its keys, and applies `--conflict-exit-code`.
-fn with_conflict_status(failure: Failure, request: &Request, output: Output) -> Failure {
+fn with_conflict_status(failure: Failure, request: &Request) -> Failure {
     if failure.code != NOT_GRANTED {
         return failure;
     }
 
-    // In JSON, a key has the same escapes in every event.
-    let keys = if output.is_json() { request.ascii_keys().join(" ") } else { request.shown_keys() };
-
-    Failure::new(request.conflict_exit_code, format!("{keys}: {}", failure.message))
+    Failure::new(request.conflict_exit_code, format!("{}: {}", request.shown_keys(), failure.message))
 }
 
 /// Prints a warning if too few servers answer. Once enough do, it shows a spinner until this future is dropped.
@@ -126,12 +123,12 @@ async fn show_wait(client: &Client, request: &Request, output: Output) -> Infall
     // Most locks are granted within this time, which saves the PINGs.
     sleep(Duration::from_millis(200)).await;
 
-    if let Some(why) = client.outage(&request.keys[0]).await {
+    if let Some(why) = client.outage(&request.exact_keys()[0]).await {
         output.warn(&format!(
             "the lock can't be requested because too few servers answer, trying again: {why}"
         ));
 
-        while client.outage(&request.keys[0]).await.is_some() {
+        while client.outage(&request.exact_keys()[0]).await.is_some() {
             sleep(Duration::from_secs(1)).await;
         }
     }

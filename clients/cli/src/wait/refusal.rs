@@ -18,7 +18,7 @@ const MAX_NAMED_HOLDERS: usize = 3;
 /// Names the holders of these keys, the oldest first, as in `anna for 3m20s, ben for 12s`.
 ///
 /// Returns `None` if there are none any more, or if the lookup fails or is slow.
-pub(super) async fn name_holders(client: &Client, keys: &[String]) -> Option<String> {
+pub(super) async fn name_holders(client: &Client, keys: &[Vec<u8>]) -> Option<String> {
     let lookups = try_join_all(keys.iter().map(|key| client.holders(key)));
     let holders_by_key = timeout(LOOKUP_LIMIT, lookups).await.ok()?.ok()?;
 

@@ -106,10 +106,13 @@ impl Setup {
     /// Both kinds of connection must give the advice: those of the locker, and the doctor's own.
     #[track_caller]
     fn advises_the_extension(&self, files: Files) {
-        for subcommand in ["exec -n -k k echo ran", "doctor"] {
+        for (subcommand, expected) in [("exec -n -k k echo ran", 64), ("doctor", 69)] {
             let (status, messages) = self.run_with(files, subcommand);
 
-            assert!(status == 69 && messages.contains("basicConstraints=CA:FALSE"), "{status} {messages}");
+            assert!(
+                status == expected && messages.contains("basicConstraints=CA:FALSE"),
+                "{status} {messages}"
+            );
         }
     }
 }
@@ -204,16 +207,12 @@ fn a_key_in_place_of_its_file_name_is_refused_and_not_shown() {
 fn a_key_in_another_form_is_refused_with_the_cause() {
     let setup = Setup::new("server");
     let key = setup.read("client.key");
-    let utf_16: Vec<u8> =
-        format!("{BYTE_ORDER_MARK}{key}").encode_utf16().flat_map(u16::to_le_bytes).collect();
 
-    setup.save("utf-16.key", utf_16);
     setup.save("cut.key", &key[..key.len() / 2]);
     setup.save("empty.key", "\n");
     setup.locks_with(GOOD);
 
     for (key, cause) in [
-        ("utf-16.key", "UTF-16"),
         ("cut.key", "incomplete"),
         ("empty.key", "empty"),
         ("encrypted.key", "encrypted"),
@@ -237,6 +236,45 @@ fn files_with_a_byte_order_mark_and_windows_line_endings_work() {
     setup.locks_with(Files { certificate: "marked-client.crt", ..GOOD });
     setup.locks_with(Files { key: "marked-client.key", ..GOOD });
     setup.locks_with(Files { authority: "bundle", ..GOOD });
+}
+
+#[test]
+fn files_in_utf_16_work() {
+    let setup = Setup::new("server");
+    let in_utf_16 = |name| -> Vec<u8> {
+        format!("{BYTE_ORDER_MARK}{}", setup.read(name)).encode_utf16().flat_map(u16::to_le_bytes).collect()
+    };
+
+    setup.save("wide.key", in_utf_16("client.key"));
+    setup.save("wide.crt", in_utf_16("client.crt"));
+    setup.save("bundle", [in_utf_16("plain-server.crt"), in_utf_16("ca.crt")].concat());
+
+    setup.locks_with(Files { authority: "bundle", certificate: "wide.crt", key: "wide.key" });
+}
+
+#[test]
+fn a_key_of_another_certificate_and_a_reversed_chain_are_refused() {
+    let setup = Setup::new("server");
+    setup.save("chain", setup.read("client.crt") + &setup.read("ca.crt"));
+    setup.save("reversed", setup.read("ca.crt") + &setup.read("client.crt"));
+
+    setup.refuses(Files { key: "server.key", ..GOOD }, "does not belong");
+    setup.refuses(Files { certificate: "reversed", ..GOOD }, "must come first");
+    setup.locks_with(Files { certificate: "chain", ..GOOD });
+}
+
+#[test]
+fn a_client_certificate_that_the_server_refuses_ends_the_wait() {
+    let setup = Setup::new("server");
+
+    for options in ["", "--cert plain-server.crt --key-file plain-server.key"] {
+        let (status, messages) = setup.run(&format!("--cacert ca.crt {options} exec -w 20s -k k true"));
+
+        assert!(
+            status == 64 && messages.contains("a certificate is missing or refused"),
+            "{status} {messages}"
+        );
+    }
 }
 
 #[test]
@@ -294,6 +332,6 @@ fn a_certificate_from_an_unknown_authority_gets_no_advice_on_extensions() {
 
     let (status, messages) = setup.run_with(Files { authority: "plain-server.crt", ..GOOD }, "list");
 
-    assert!(status == 69 && messages.contains("UnknownIssuer"), "{status} {messages}");
+    assert!(status == 64 && messages.contains("UnknownIssuer"), "{status} {messages}");
     assert!(!messages.contains("basicConstraints"), "{messages}");
 }

@@ -1,5 +1,6 @@
 //! The tests of the program `redislock`. They are one test program, because each one takes long to link.
 
+mod breaking;
 mod certificate_files;
 mod chosen_owners;
 mod cron;
@@ -12,9 +13,11 @@ mod hold_times;
 mod host_names;
 mod interruptions;
 mod jobs;
+mod json;
 mod kept_by_majority;
 mod labels;
 mod messages;
+mod mistakes;
 mod orphans;
 mod outages;
 mod overlaps;
@@ -24,7 +27,6 @@ mod pipelines;
 mod program;
 mod quarantines;
 mod refusals;
-mod released;
 mod removed_shards;
 mod renewals;
 mod secured;

@@ -69,6 +69,59 @@ fn renew_accepts_several_keys_escapes_and_an_owner_without_its_label() {
 }
 
 #[test]
+fn a_lock_that_was_overwritten_is_lost() {
+    let servers = servers(3);
+    let overwrite = |server: &redislock_testkit::Server| server.connect().run("SET k data").assert_ok();
+    for server in &servers {
+        hold(server, "job");
+    }
+
+    overwrite(&servers[0]);
+    expect(&urls(&servers), RENEW, 0);
+
+    overwrite(&servers[1]);
+    for call in [RENEW, RELEASE] {
+        expect(&servers[0].url(), call, 76);
+        expect(&urls(&servers), call, 76);
+    }
+
+    assert_eq!(servers[0].connect().run("GET k").text(), "data");
+}
+
+#[test]
+fn names_with_backslashes_need_no_permission_for_lock_info() {
+    let server = server();
+    let user = faults::user_without_lock_info(&server);
+    let [renew, release] =
+        ["renew --ttl 1h", "release"].map(|verb| format!(r"{verb} jobs\nightly --owner corp\tom"));
+
+    for key in [r"jobs\nightly", "jobs\nightly"] {
+        for owner in [r"corp\tom", "corp\tom"] {
+            cmd!(server.connect(), "LOCK.ACQUIRE", key, owner, FIRST_TTL).int();
+
+            expect(&user, &renew, 0);
+            assert!(Holder::of(&mut server.connect(), key).ttl > FIRST_TTL, "{key:?} {owner:?}");
+
+            expect(&user, &release, 0);
+            assert!(!is_locked(&server, key), "{key:?} {owner:?}");
+        }
+    }
+
+    expect(&user, &release, 76);
+}
+
+#[test]
+fn escapes_do_not_count_if_a_lock_has_the_key_as_it_was_typed() {
+    let server = server();
+    cmd!(server.connect(), "LOCK.ACQUIRE", r"jobs\nightly", "rival", FIRST_TTL).int();
+    cmd!(server.connect(), "LOCK.ACQUIRE", "jobs\nightly", "job", FIRST_TTL).int();
+
+    expect(&server.url(), r"release jobs\nightly --owner job", 76);
+
+    assert!(is_locked(&server, r"jobs\nightly") && is_locked(&server, "jobs\nightly"));
+}
+
+#[test]
 fn renew_finds_each_key_in_a_cluster() {
     let cluster = Cluster::start(Version::first(), 3);
     let nodes = format!("redis-cluster://{}", cluster.node(0).addr());
@@ -112,7 +165,7 @@ fn renew_does_not_wait_for_a_node_that_hangs() {
     }
     servers[2].stop_signal();
 
-    // The escape makes it look the owner up first.
+    // The escape makes it look the owner up, too.
     let call = r"renew k --owner job\tone --ttl 1m --node-timeout 1h";
     let mut program = step(&urls(&servers), call).spawn().unwrap();
 

@@ -1,8 +1,6 @@
 //! Makes the error of a failed connection fit to be shown: it names the likely cause, and has no password.
 
-use std::io;
-
-use redis::{RedisConnectionInfo, RedisError, make_extension_error};
+use redis::{ErrorKind, RedisConnectionInfo, RedisError, make_extension_error};
 
 /// After these words, a server quotes the arguments of a command that it does not know. Those of a login have the password.
 const QUOTED_ARGUMENTS: &str = ", with args beginning with";
@@ -17,7 +15,8 @@ const CERTIFICATE_ADVICE: &str = "The certificates of the server and of the clie
 const PASSWORD_ADVICE: &str =
     "The password is used exactly as it is given, so check it for quotes and stray spaces";
 
-/// Returns the error to show for a connection with this login. Most errors stay as they are.
+/// Returns the error to show for a connection with this login. Most errors stay as they are. A refused
+/// certificate gets the kind [`ErrorKind::InvalidClientConfig`].
 pub fn explain_connection_error(error: RedisError, login: &RedisConnectionInfo) -> RedisError {
     if let (Some(code), Some(detail)) = (error.code(), error.detail()) {
         if let Some((without_arguments, _)) = detail.split_once(QUOTED_ARGUMENTS) {
@@ -32,10 +31,55 @@ pub fn explain_connection_error(error: RedisError, login: &RedisConnectionInfo) 
 
     let message = error.to_string();
     if CERTIFICATE_ERRORS.iter().any(|name| message.contains(name)) {
-        return io::Error::other(format!("{message}. {CERTIFICATE_ADVICE}")).into();
+        return refused_certificate(format!("{message}. {CERTIFICATE_ADVICE}"));
+    }
+
+    #[cfg(feature = "tls")]
+    if tls_error(&error).is_some_and(is_about_certificates) {
+        return refused_certificate(message);
     }
 
     error
+}
+
+fn refused_certificate(why: String) -> RedisError {
+    (ErrorKind::InvalidClientConfig, "a certificate is missing or refused", why).into()
+}
+
+/// The redis crate keeps the error of rustls inside an I/O error, and that inside an `Arc`.
+#[cfg(feature = "tls")]
+fn tls_error(error: &RedisError) -> Option<&rustls::Error> {
+    use std::error::Error;
+    use std::io;
+    use std::sync::Arc;
+
+    let source = error.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
+
+    source.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
+}
+
+/// Other errors of TLS can come from a server that is overloaded or stopping.
+#[cfg(feature = "tls")]
+fn is_about_certificates(error: &rustls::Error) -> bool {
+    use rustls::AlertDescription as Alert;
+
+    matches!(
+        error,
+        rustls::Error::InvalidCertificate(_)
+            | rustls::Error::AlertReceived(
+                Alert::BadCertificate
+                    | Alert::CertificateExpired
+                    | Alert::CertificateRequired
+                    | Alert::CertificateRevoked
+                    | Alert::CertificateUnknown
+                    | Alert::UnknownCA
+                    | Alert::UnsupportedCertificate
+                    // OpenSSL sends this for a signature that does not fit its authority.
+                    | Alert::DecryptError
+                    // TLS 1.2 has no alert of its own for a missing certificate.
+                    | Alert::HandshakeFailure
+            )
+    )
 }
 
 /// Such characters may belong to the password, so they are never removed.

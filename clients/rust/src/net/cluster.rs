@@ -23,7 +23,8 @@ struct Target {
     config: Option<AsyncConnectionConfig>,
 }
 
-/// Connects to this member, or to the seed that answers first.
+/// Connects to this member, or to the first seed that answers and knows the slots. A seed that has been removed from
+/// the cluster still answers, but can neither grant a lock nor redirect.
 pub(crate) async fn open(
     seeds: &Seeds,
     member: Option<&HostPort>,
@@ -37,7 +38,7 @@ pub(crate) async fn open(
     };
 
     // The cluster as a whole is the voter, so the identity of a member says nothing.
-    let options = ConnectOptions { identifies: false, ..options.clone() };
+    let options = ConnectOptions { identifies: false, needs_slots: member.is_none(), ..options.clone() };
     let attempts =
         targets.into_iter().map(|target| super::open(target.info, target.config, &options).boxed());
     Ok(select_ok(attempts).await?.0)

@@ -105,6 +105,31 @@ async fn a_request_finds_the_new_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_listing_finds_the_new_node() {
+    let shards = Shards::start();
+    let locker = shards.locker();
+    let _guard = locker.lock("k").acquire_within(SOON).await.unwrap();
+
+    shards.remove_old();
+
+    assert_eq!(locker.list("*").await.remove(0).1, Ok(vec![b"k".to_vec()]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_may_not_read_the_slots_follows_redirections() {
+    let shards = Shards::start();
+    for node in shards.cluster.nodes() {
+        node.connect().run("ACL SETUSER app on >secret ~* +@all -cluster").assert_ok();
+    }
+
+    let url = format!("redis-cluster://app:secret@{}", shards.new_node().addr());
+    let locker = Locker::builder().node(url).node_timeout(PATIENT).build().unwrap();
+    let _guard = locker.lock("k").acquire_within(SOON).await.unwrap();
+
+    assert!(is_locked(shards.old_node(), "k"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_slots_are_not_read_again_after_other_errors() {
     let shards = Shards::start();
     let locker = shards.locker();
