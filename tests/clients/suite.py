@@ -25,6 +25,7 @@ import permissions
 import reclaims
 import resharding
 import scenarios
+import server_errors
 import sessions
 import several_keys
 import silence
@@ -49,6 +50,7 @@ TOPICS = [
     reclaims,
     resharding,
     scenarios,
+    server_errors,
     sessions,
     several_keys,
     silence,

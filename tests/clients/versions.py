@@ -1,4 +1,4 @@
-"""GT, PERMITS and RETIRED."""
+"""GT, PERMITS and RETIRED, and a module that is older than the library."""
 
 from registry import rule
 from stage import LONG, Stage, until
@@ -57,6 +57,57 @@ async def permits_are_from_one_to_the_limit(s: Stage) -> None:
         await s.acquire(*options).answers("error")
 
     await s.holds_and_releases(s.acquire("limit=3", "permits=3"))
+
+
+def refuse_option(s: Stage, option: str) -> None:
+    """Lets the server answer like a module that does not have this option yet."""
+    s.network.replies[option] = [f"{{err = \"ERR unknown option '{option}'\"}}"] * 10_000
+
+
+def assert_advises_an_upgrade(answer: str, option: str) -> None:
+    for words in (option, "older than", "upgrade"):
+        assert words.lower() in answer.lower(), f"the error lacks `{words}`: {answer}"
+
+
+@rule(2)
+async def a_module_that_is_too_old_ends_a_request(s: Stage) -> None:
+    refuse_option(s, "PERMITS")
+
+    async def is_an_error(wait: int) -> None:
+        s.network.seen.clear()
+        answer = await s.acquire("limit=3", "permits=2", wait=wait, ttl=30_000).answers("error")
+
+        assert_advises_an_upgrade(answer, "PERMITS")
+        assert s.network.seen.count("PERMITS") == 1, "the client repeats the request"
+
+    await is_an_error(wait=0)
+    await is_an_error(wait=LONG)
+
+    # With an open mailbox the request has VIA, too. Its error must not disturb the other waiters.
+    waiter = await s.waiting("limit=3", "permits=1")
+    await is_an_error(wait=LONG)
+
+    await s.rival_releases()
+    await s.holds_and_releases(waiter)
+
+
+@rule(2)
+async def a_module_that_is_too_old_ends_a_wait(s: Stage) -> None:
+    refuse_option(s, "VIA")
+    await s.rival_takes()
+
+    assert_advises_an_upgrade(await s.acquire().answers("error"), "VIA")
+    assert not await s.waiters(), "the client waits in another way"
+
+
+@rule(8)
+async def a_module_that_is_too_old_ends_a_renewal(s: Stage) -> None:
+    lock = await s.holding()
+    s.network.errors["RENEW"] = ["QUARANTINE"]
+    refuse_option(s, "RECLAIM")
+
+    assert_advises_an_upgrade(await s.order("renew", lock).answers("error"), "RECLAIM")
+    await s.holds_and_releases(lock)
 
 
 @rule(5)
