@@ -82,10 +82,7 @@ def test_the_prefix_of_a_wrapper_must_be_written_into_the_name(client: redis.Red
         assert not rival_enters(wrapper, "tenant:job")
 
 
-def test_only_extend_renews_a_lease(client: redis.Redis, caches: CacheHandler) -> None:
-    extended = hold(client, "extend", SHORT)
-    assert extended.extend(LONG)
-
+def test_code_that_extends_a_lock_by_its_key_needs_no_change(client: redis.Redis, caches: CacheHandler) -> None:
     renewals: dict[str, Callable[[], object]] = {
         "expire": lambda: client.expire("expire", LONG),
         "pexpire": lambda: client.pexpire("pexpire", LONG * 1000),
@@ -95,9 +92,12 @@ def test_only_extend_renews_a_lease(client: redis.Redis, caches: CacheHandler) -
         hold(client, key, SHORT)
         assert renew() is True
 
+    # This lease begins last, so the others would have ended before it.
+    hold(client, "untouched", SHORT)
+    assert rival_enters(client, "untouched", wait=60)
+
     for key in renewals:
-        assert rival_enters(client, key, wait=60)
-    assert not rival_enters(client, "extend")
+        assert not rival_enters(client, key)
 
 
 @pytest.mark.parametrize("cure", ["release", "do_release", "LOCK.RELEASE"])
@@ -137,26 +137,11 @@ def test_a_sweep_finds_no_lock_without_an_expiry(client: redis.Redis) -> None:
         assert [key for key in client.scan_iter() if client.ttl(key) == -1] == ["old"]
 
 
-def test_blocking_code_stops_the_renewals_of_an_asyncio_lock(client: redis.Redis) -> None:
-    async def main() -> None:
-        async with redislock.asyncio.Redis(port=port_of(client)) as async_client:
-            renewed = async_client.lock("renewed", ttl=SHORT)
-            fixed = async_client.lock("fixed", timeout=LONG)
-            await fixed.acquire()
-            await renewed.acquire()
-
-            # The rival's wait is the blocking code.
-            assert rival_enters(client, "renewed", wait=60)
-            assert renewed.lost
-            assert not rival_enters(client, "fixed")
-
-    asyncio.run(main())
-
-
-def test_blocking_code_in_a_thread_keeps_an_asyncio_lock(client: redis.Redis) -> None:
+def test_blocking_code_under_an_asyncio_lock_needs_no_change(client: redis.Redis) -> None:
     async def main() -> None:
         async with redislock.asyncio.Redis(port=port_of(client)) as async_client, async_client.lock("job", ttl=5):
-            assert not await asyncio.to_thread(rival_enters, client, "job", wait=6)
+            # The rival's wait is the blocking code.
+            assert not rival_enters(client, "job", wait=6)
 
     asyncio.run(main())
 

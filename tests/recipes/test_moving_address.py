@@ -17,7 +17,6 @@ from kit.waiting import until
 
 SHUTDOWN_SESSIONS = "on-marked-down shutdown-sessions"
 CLIENT_KILL = "CLIENT KILL TYPE normal"
-RETRY_ON_ERROR = "retry_on_error=[redis.ReadOnlyError]"
 RECONNECT_ON_ERROR = 'reconnectOnError: (error) => error.message.startsWith("READONLY")'
 
 # For a moment, HAProxy can take both servers for healthy. The first line keeps clients out until it has decided.
@@ -36,7 +35,7 @@ import sys
 import redis
 import redislock
 
-client = redis.Redis("127.0.0.1", PORT, OPTION)
+client = redis.Redis("127.0.0.1", PORT)
 
 for _ in sys.stdin:
     try:
@@ -118,16 +117,15 @@ def application(library: str, port: int, option: str = "") -> Iterator[Callable[
         process.communicate()
 
 
-@pytest.mark.parametrize("remedy", [SHUTDOWN_SESSIONS, CLIENT_KILL, RETRY_ON_ERROR, RECONNECT_ON_ERROR])
+@pytest.mark.parametrize("remedy", [SHUTDOWN_SESSIONS, CLIENT_KILL, RECONNECT_ON_ERROR])
 def test_the_manual_has_the_tested_remedy(remedy: str) -> None:
     assert f"`{remedy}`" in (ROOT / "docs/versions.md").read_text()
 
 
-@with_both_clients
-def test_locks_fail_until_the_old_primary_closes_its_connections(running: ExitStack, library: str) -> None:
+def test_node_fails_until_the_old_primary_closes_its_connections(running: ExitStack) -> None:
     address = MovingAddress(running)
 
-    with application(library, address.port) as lock:
+    with application("ioredis", address.port) as lock:
         address.fail_over()
         assert "READONLY" in lock()
 
@@ -144,43 +142,41 @@ def test_locks_go_on_if_haproxy_closes_the_connections(running: ExitStack, libra
         assert lock() == "granted"
 
 
-@with_both_clients
-def test_locks_go_on_if_the_client_reconnects(running: ExitStack, library: str) -> None:
+@pytest.mark.parametrize(("library", "option"), [("redis-py", ""), ("ioredis", RECONNECT_ON_ERROR)])
+def test_locks_go_on_if_the_client_reconnects(running: ExitStack, library: str, option: str) -> None:
     address = MovingAddress(running)
-    option = RETRY_ON_ERROR if library == "redis-py" else RECONNECT_ON_ERROR
 
     with application(library, address.port, option) as lock:
         address.fail_over()
         assert lock() == "granted"
 
 
-def test_a_python_holder_keeps_its_lock_only_if_its_client_reconnects(running: ExitStack) -> None:
+def test_a_python_holder_keeps_its_lock_without_a_remedy(running: ExitStack) -> None:
     address = MovingAddress(running)
-    staying = running.enter_context(redis.Redis("127.0.0.1", address.port))
-    reconnecting = running.enter_context(redis.Redis("127.0.0.1", address.port, retry_on_error=[redis.ReadOnlyError]))
+    client = running.enter_context(redis.Redis("127.0.0.1", address.port))
 
     # Without renewals, the lock that is taken first would also be lost first.
-    kept = running.enter_context(redislock.Lock(reconnecting, "lock:kept", ttl=15))
-    lost = redislock.Lock(staying, "lock:lost", ttl=15)
-    assert lost.acquire()
+    kept = running.enter_context(redislock.Lock(client, "lock:kept", ttl=15))
+    fixed = redislock.Lock(client, "lock:fixed", timeout=15)
+    assert fixed.acquire()
 
     address.fail_over()
 
-    until(lambda: lost.lost, "the other holder loses its lock", pause=0.1)
+    until(lambda: not address.new.call("EXISTS", "lock:fixed"), "the fixed lease expires", pause=0.1)
     assert not kept.lost
+    assert address.new.call("EXISTS", "lock:kept")
 
 
 @pytest.mark.skipif(VERSIONS[0] == "redis-6.2", reason="it has no LOCK.GUARD")
-def test_a_guarded_write_fails_until_another_write_has_reconnected(running: ExitStack) -> None:
+def test_a_guarded_write_fails_once_and_then_reaches_the_new_primary(running: ExitStack) -> None:
     address = MovingAddress(running)
-    client = running.enter_context(redis.Redis("127.0.0.1", address.port, retry_on_error=[redis.ReadOnlyError]))
+    client = running.enter_context(redis.Redis("127.0.0.1", address.port))
 
     with redislock.Lock(client, "lock:stock", timeout=600) as lock:
         address.fail_over()
         with pytest.raises(redis.ReadOnlyError):
             lock.guarded("INCR", "stock")
 
-        client.set("other", 1)
         assert lock.guarded("INCR", "stock") == 1
 
     assert not address.new.call("EXISTS", "lock:stock")
