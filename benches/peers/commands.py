@@ -5,7 +5,10 @@ import hashlib
 Command = tuple[object, ...]
 
 KEY = "<key>"
-TTL = 600_000
+# The default of our client libraries. A longer lease costs more, since the module records it on the disk.
+TTL = 30_000
+# Symfony's default.
+LONG_TTL = 300_000
 # An owner of our client libraries: the host, the process, the program and a random part, 58 bytes in all.
 # All locks get it, because a longer owner costs memory and time.
 OWNER = "web-7d9f8c6b5-x2k4p/1/app/" + "0123456789abcdef" * 2
@@ -66,6 +69,7 @@ def at_key(command: Command, number: int) -> Command:
 
 # What the client libraries send: docs/clients.md.
 LIBRARY_ACQUIRE = ("LOCK.REENTER", KEY, OWNER, TTL, "HOLD", 1)
+LONG_ACQUIRE = ("LOCK.REENTER", KEY, OWNER, LONG_TTL, "HOLD", 1)
 LIBRARY_RENEW = ("LOCK.RENEW", KEY, OWNER, TTL, "GT")
 LIBRARY_RELEASE = ("LOCK.RELEASE", KEY, OWNER, "ALL")
 

@@ -1,21 +1,23 @@
 """Each contestant is a program with the arguments WHAT NAME URLS NUMBER. It answers each line with a line of JSON:
 
 - `alone NAME URLS 1`: takes and releases a free lock again and again. Answers how long each time took.
-- `many NAME URLS TASKS`: so many tasks of one client do that, each with a key of its own. Answers the time of each
-  batch, divided by its number of locks. Only Rust needs it.
+- `many NAME URLS WORKERS`: so many workers of one client do that, each with a key of its own. In a batch, each takes
+  `LOCKS_PER_WORKER` locks. Answers the time of each batch, divided by its number of locks.
 - `line NAME URLS WAITERS`: one holds the lock, and so many wait for it. Answers how long each hand-off took, and which
   part of the queue was passed over.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Python needs it.
 
-Java, Go, PHP and asyncio have only `alone` and `hot`. The workers of PHP are processes.
+Java, Go, PHP and asyncio lack `line`. The workers of PHP are processes, so it lacks `many`, too: each process has a key
+of its own in `alone`.
 
 The first answer says that it is ready. The lines that it reads say how many measurements are wanted, and after how
 many seconds it is enough. Times are microseconds, leases milliseconds.
 """
 
 import json
+import os
 import select
 import subprocess
 import sys
@@ -28,6 +30,8 @@ from cores import CLIENT_CORES, on
 from servers import NODE, PACKAGES, Server, StartServer
 
 HERE = Path(__file__).resolve().parent
+# Each program has the same number.
+LOCKS_PER_WORKER = 20
 LARAVEL_CASES = {"short": "a lock of 10 s", "long": "a lock of 60 s", "job": "a unique job"}
 PROGRAMS: dict[str, list[str | Path]] = {
     "rust": [PACKAGES / "peers"],
@@ -76,6 +80,12 @@ class Program:
     def __exit__(self, *_: object) -> None:
         self.process.kill()
         self.process.communicate()
+
+    def processor_time(self) -> float:
+        """The microseconds of all its threads since the start, in the program and in the kernel."""
+        _, _, after_name = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")
+        user, kernel = after_name.split()[11:13]
+        return (int(user) + int(kernel)) / os.sysconf("SC_CLK_TCK") * 1e6
 
     def ask(self, *order: float, limit: float = 30) -> Any:
         self.say(*order)

@@ -19,22 +19,25 @@ const WORK = RETURN + 2;
 const STEP = 2;
 // For how long a hot key is held.
 const HOT_WORK = 1;
+// How many locks each of many workers takes in one batch.
+const LOCKS_PER_WORKER = 20;
 
 const contestants = {
   redislock([client], ttl) {
     const locks = new Locks(client, { ttl, wait: Infinity, renew: false });
-    return () => holder(() => locks.acquire(KEY));
+    return (key) => holder(() => locks.acquire(key));
   },
   "node-redlock"(clients, ttl) {
     const Redlock = redlock.default.default ?? redlock.default;
     const locker = new Redlock(clients, { retryCount: -1 });
     // A vote that was lost is told as an error, too.
     locker.on("error", () => {});
-    return () => holder(() => locker.acquire([KEY], ttl));
+    return (key) => holder(() => locker.acquire([key], ttl));
   },
   "redis-semaphore"(clients, lockTimeout) {
     const options = { lockTimeout, acquireTimeout: 600_000, refreshInterval: 0 };
-    return () => (clients.length > 1 ? new RedlockMutex(clients, KEY, options) : new Mutex(clients[0], KEY, options));
+    return (key) =>
+      clients.length > 1 ? new RedlockMutex(clients, key, options) : new Mutex(clients[0], key, options);
   },
 };
 
@@ -51,7 +54,7 @@ const micros = (since) => (performance.now() - since) * 1000;
 const say = (answer) => console.log(JSON.stringify(answer));
 
 async function alone(make, orders) {
-  const lock = make();
+  const lock = make(KEY);
   say([]);
   for await (const order of orders) {
     const [count, seconds] = order.split(" ").map(Number);
@@ -63,6 +66,31 @@ async function alone(make, orders) {
       pairs.push(micros(start));
     }
     say(pairs);
+  }
+}
+
+async function many(make, orders, workers) {
+  const locks = Array.from({ length: workers }, (_, worker) => make(`free:${worker}`));
+  say([]);
+
+  async function work(lock) {
+    for (let taken = 0; taken < LOCKS_PER_WORKER; taken += 1) {
+      await lock.acquire();
+      await lock.release();
+    }
+  }
+
+  for await (const order of orders) {
+    const [count, seconds] = order.split(" ").map(Number);
+    const began = performance.now();
+    const times = [];
+
+    while (times.length < count && micros(began) / 1e6 < seconds) {
+      const start = performance.now();
+      await Promise.all(locks.map(work));
+      times.push(micros(start) / (workers * LOCKS_PER_WORKER));
+    }
+    say(times);
   }
 }
 
@@ -115,10 +143,10 @@ class Line {
 async function line(make, orders, waiters) {
   const crowd = new Line();
   const first = new Promise((resolve) => (crowd.granted = resolve));
-  crowd.turns(make());
+  crowd.turns(make(KEY));
   await first;
   for (let waiter = 0; waiter < waiters; waiter += 1) {
-    crowd.turns(make());
+    crowd.turns(make(KEY));
     // Each comes on a connection of its own, and they are to arrive in the order in which they ask.
     if (waiter % (1 + Math.floor(waiters / 500)) === 0) await sleep(STEP);
   }
@@ -140,7 +168,7 @@ async function line(make, orders, waiters) {
 }
 
 async function hot(make, orders, workers) {
-  const locks = Array.from({ length: workers }, make);
+  const locks = Array.from({ length: workers }, () => make(KEY));
   say([]);
   const [, seconds] = (await orders.next()).value.split(" ").map(Number);
   const end = performance.now() + seconds * 1000;
@@ -170,5 +198,5 @@ for (const client of clients) client.on("error", () => {});
 
 const make = contestants[name](clients, LEASE);
 const orders = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-await { alone, line, hot }[what](make, orders, Number(number));
+await { alone, many, line, hot }[what](make, orders, Number(number));
 process.exit();

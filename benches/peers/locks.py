@@ -11,6 +11,7 @@ import threading
 import time
 import urllib.parse
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from http.client import HTTPConnection
@@ -28,11 +29,13 @@ WORK = RETURN + 0.002
 STEP = 0.002
 # For how long a hot key is held.
 HOT_WORK = 0.001
+# How many locks each of many workers takes in one batch.
+LOCKS_PER_WORKER = 20
 
 # A worker calls this for each `with`, as an application makes a new lock each time.
 NewLock = Callable[[], AbstractContextManager[Any]]
-# This is called once for each worker, which may need a connection of its own.
-NewWorker = Callable[[], NewLock]
+# This is called once for each worker, which may need a connection of its own. The locks in Redis also take a key.
+NewWorker = Callable[..., NewLock]
 
 
 def client_of(url: str, client_class: Any) -> Any:
@@ -49,14 +52,14 @@ def redislock_of(url: str, lease: int, session: bool = False) -> NewWorker:
     import redislock
 
     client = client_of(url, redislock.Redis)
-    return lambda: partial(client.lock, KEY, ttl=lease, session=session)
+    return lambda key=KEY: partial(client.lock, key, ttl=lease, session=session)
 
 
 def redis_py_of(url: str, lease: int) -> NewWorker:
     import redis
 
     client = client_of(url, redis.Redis)
-    return lambda: partial(client.lock, KEY, timeout=lease)
+    return lambda key=KEY: partial(client.lock, key, timeout=lease)
 
 
 def python_redis_lock_of(url: str, lease: int) -> NewWorker:
@@ -64,7 +67,7 @@ def python_redis_lock_of(url: str, lease: int) -> NewWorker:
     import redis_lock
 
     client = client_of(url, redis.Redis)
-    return lambda: partial(redis_lock.Lock, client, KEY, expire=lease)
+    return lambda key=KEY: partial(redis_lock.Lock, client, key, expire=lease)
 
 
 def postgres_of(url: str, lease: int) -> NewWorker:
@@ -150,6 +153,28 @@ def alone(make: NewWorker) -> None:
             pairs.append((time.perf_counter() - start) * 1e6)
 
         say(pairs)
+
+
+def many(make: NewWorker, workers: int) -> None:
+    factories = [make(f"free:{worker}") for worker in range(workers)]
+    threads = ThreadPoolExecutor(workers)
+    say([])
+
+    def work(new_lock: NewLock) -> None:
+        for _ in range(LOCKS_PER_WORKER):
+            with new_lock():
+                pass
+
+    for order in sys.stdin:
+        count, seconds = map(float, order.split())
+        end = time.perf_counter() + seconds
+        times: list[float] = []
+
+        while len(times) < count and (start := time.perf_counter()) < end:
+            list(threads.map(work, factories))
+            times.append((time.perf_counter() - start) * 1e6 / (workers * LOCKS_PER_WORKER))
+
+        say(times)
 
 
 def take(make: NewWorker) -> None:
@@ -268,6 +293,7 @@ if __name__ == "__main__":
     make = CONTESTANTS[name](urls, int(number) // 1000 if what == "take" else LEASE)
     {
         "alone": lambda: alone(make),
+        "many": lambda: many(make, int(number)),
         "take": lambda: take(make),
         "line": lambda: line(make, int(number)),
         "hot": lambda: hot(make, int(number)),

@@ -1,4 +1,4 @@
-"""The contestants that use Python's asyncio: `locks_asyncio.py alone|hot NAME URL NUMBER`.
+"""The contestants that use Python's asyncio: `locks_asyncio.py alone|many|hot NAME URL NUMBER`.
 
 contestants.py starts it, and describes the orders. Each worker is a task, and makes a new lock for each `async with`.
 """
@@ -13,13 +13,14 @@ from typing import Any
 
 import redis.asyncio
 import redislock.asyncio
-from locks import HOT_WORK, KEY, LEASE, client_of, say
+from locks import HOT_WORK, KEY, LEASE, LOCKS_PER_WORKER, client_of, say
 
-NewLock = Callable[[], AbstractAsyncContextManager[Any]]
+# It takes the key.
+NewLock = Callable[[str], AbstractAsyncContextManager[Any]]
 
 CONTESTANTS: dict[str, Callable[[str], NewLock]] = {
-    "redislock": lambda url: partial(client_of(url, redislock.asyncio.Redis).lock, KEY, ttl=LEASE),
-    "redis-py": lambda url: partial(client_of(url, redis.asyncio.Redis).lock, KEY, timeout=LEASE),
+    "redislock": lambda url: partial(client_of(url, redislock.asyncio.Redis).lock, ttl=LEASE),
+    "redis-py": lambda url: partial(client_of(url, redis.asyncio.Redis).lock, timeout=LEASE),
 }
 
 
@@ -38,11 +39,31 @@ async def alone(new_lock: NewLock) -> None:
         pairs: list[float] = []
 
         while len(pairs) < count and (start := time.perf_counter()) < end:
-            async with new_lock():
+            async with new_lock(KEY):
                 pass
             pairs.append((time.perf_counter() - start) * 1e6)
 
         say(pairs)
+
+
+async def many(new_lock: NewLock, workers: int) -> None:
+    say([])
+
+    async def work(key: str) -> None:
+        for _ in range(LOCKS_PER_WORKER):
+            async with new_lock(key):
+                pass
+
+    while order := await next_order():
+        count, seconds = order
+        end = time.perf_counter() + seconds
+        times: list[float] = []
+
+        while len(times) < count and (start := time.perf_counter()) < end:
+            await asyncio.gather(*(work(f"free:{worker}") for worker in range(workers)))
+            times.append((time.perf_counter() - start) * 1e6 / (workers * LOCKS_PER_WORKER))
+
+        say(times)
 
 
 async def hot(new_lock: NewLock, workers: int) -> None:
@@ -54,7 +75,7 @@ async def hot(new_lock: NewLock, workers: int) -> None:
 
     async def work() -> None:
         while (start := time.perf_counter()) < end:
-            async with new_lock():
+            async with new_lock(KEY):
                 waits.append((min(time.perf_counter(), end) - start) * 1e6)
                 await asyncio.sleep(HOT_WORK)
 
@@ -71,6 +92,8 @@ async def main() -> None:
     match what:
         case "alone":
             await alone(new_lock)
+        case "many":
+            await many(new_lock, int(number))
         case "hot":
             await hot(new_lock, int(number))
         case _:

@@ -46,7 +46,7 @@ def new_server(module: Path | None) -> Iterator[tuple[Server, Connection]]:
         for script in commands.SCRIPTS:
             connection.call("SCRIPT", "LOAD", script)
         if module:
-            connection.call("LOCK.REENTER", "busy", "holder", commands.TTL)
+            connection.call("LOCK.REENTER", "busy", "holder", commands.LONG_TTL)
 
         # The first use of a command allocates its statistics.
         used(connection)
@@ -60,7 +60,7 @@ def used(connection: Connection) -> int:
 def wait(number: int) -> Command:
     """A request for the lock `busy`, by an owner as long as those of the client libraries."""
     owner = f"{number:0{len(commands.OWNER)}}"
-    return ("LOCK.REENTER", "busy", owner, commands.TTL, "WAIT", commands.TTL, "HOLD", 1)
+    return ("LOCK.REENTER", "busy", owner, commands.TTL, "WAIT", commands.LONG_TTL, "HOLD", 1)
 
 
 def replies_to(connection: Connection, requests: list[Command]) -> Iterator[object]:

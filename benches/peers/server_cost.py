@@ -70,6 +70,8 @@ class Comparison(NamedTuple):
     is_refused: bool = False
     # How many other locks are held. On a server without the module, they are strings.
     held_locks: int = 1
+    # Whether the time of other threads is left out. They may do the work of one load during the turn of the next.
+    is_main_thread_only: bool = False
 
 
 LOCKS = {
@@ -79,6 +81,10 @@ LOCKS = {
     "SET DELEX": Load(None, [commands.SET_NX, commands.DELEX]),
     "Lua token": Load(None, [commands.LUA_TOKEN_ACQUIRE, commands.LUA_RELEASE]),
     "Lua reentrant": Load(None, [commands.LUA_REENTRANT_ACQUIRE, commands.LUA_REENTRANT_RELEASE]),
+}
+LEASES = {
+    "30 s": LOCKS["redislock"],
+    "redislock": Load(MODULE, [commands.LONG_ACQUIRE, commands.LIBRARY_RELEASE]),
 }
 REFUSALS = {
     "SET": Load(None, [commands.SET_NX], setup=commands.SET_NX),
@@ -100,6 +106,7 @@ COMPARISONS = {
     "pipelined": Comparison(LOCKS),
     "not pipelined": Comparison(LOCKS, keys=100, pipeline=1),
     "append-only file": Comparison(LOCKS, options=APPEND_ONLY),
+    "long lease": Comparison(LEASES, is_main_thread_only=True),
     "refused": Comparison(REFUSALS, is_refused=True),
     "renewal": Comparison(RENEWALS),
     "GET": Comparison(other_application(("GET", KEY)), keys=3_000),
@@ -147,9 +154,10 @@ class Meter:
         """The cost for each key. The outcome is checked, so that nothing is cheap because it has failed."""
         keys_before = self.connection.call("DBSIZE")
 
-        before = self.instructions() if counts_instructions else self.microseconds()
+        main_only = comparison.is_main_thread_only
+        before = self.instructions() if counts_instructions else self.microseconds(main_only)
         replies = self.send(pipelines, comparison.pipeline)
-        cost = self.instructions() if counts_instructions else self.microseconds() - before
+        cost = self.instructions() if counts_instructions else self.microseconds(main_only) - before
 
         if any((reply is None) != comparison.is_refused for reply in replies):
             raise RuntimeError(f"unexpected replies to {pipelines[0][:200]!r}")
@@ -158,10 +166,11 @@ class Meter:
 
         return cost / comparison.keys
 
-    def microseconds(self) -> float:
-        """The processor time of all its threads since the start, in the program and in the kernel."""
+    def microseconds(self, is_main_thread_only: bool = False) -> float:
+        """The processor time since the start, in the program and in the kernel."""
         cpu = info_fields(self.connection.call("INFO", "cpu"))
-        return (float(cpu["used_cpu_user"]) + float(cpu["used_cpu_sys"])) * 1e6
+        threads = "_main_thread" if is_main_thread_only else ""
+        return (float(cpu[f"used_cpu_user{threads}"]) + float(cpu[f"used_cpu_sys{threads}"])) * 1e6
 
     def instructions(self) -> float:
         """The instructions since the last call. Those of the kernel are not counted."""

@@ -19,7 +19,7 @@ from figures import Table
 from memory import memory
 from replicas_cost import replicas_cost
 from servers import PACKAGES, Redis, Server, StartServer, distant_redis_server, etcd, postgres, redis_server
-from timing import alone, contended, in_batches, kill_holders, one_queue
+from timing import alone, contended, in_batches, kill_holders, many_workers, one_queue
 
 from kit.paths import MODULE, ROOT
 
@@ -34,6 +34,7 @@ LIBRARIES = {
     "php": ["redislock", "Laravel"],
 }
 MANY_TASKS = 64
+MANY_WORKERS = 16
 CONTENDING_WORKERS = 50
 CONTENDING_PHP_PROCESSES = 20
 REDLOCK_NODES = 3
@@ -87,6 +88,10 @@ def uncontended(language: str, start: StartRedis = redis_server) -> Table:
     if language == "rust":
         columns["many tasks"] = alone(contestants, tasks=MANY_TASKS)
     return columns
+
+
+def free_locks_of_workers(language: str) -> Table:
+    return {"many workers": many_workers(on_redis(language, LIBRARIES[language]), MANY_WORKERS)}
 
 
 def python_from_url() -> Table:
@@ -174,6 +179,7 @@ TABLES = {
     "expiry": Measurement(expiry, []),
     "redlock": Measurement(redlock, ["rust", "node", "delay"]),
     **{name: Measurement(partial(uncontended, name), [runtime_of(name)]) for name in LIBRARIES},
+    **{f"{name}-workers": Measurement(partial(free_locks_of_workers, name), [runtime_of(name)]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),
     "python-url": Measurement(python_from_url, ["python"]),
     "laravel": Measurement(laravel, ["php"]),

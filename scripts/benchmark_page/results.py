@@ -6,6 +6,8 @@ from .formats import duration, factor
 
 # The figures of each contestant, by its name. They are empty if it never got the lock.
 Column = dict[str, dict[str, float]]
+# The cell for a figure that the file lacks, in a table whose other figures it has.
+NOT_MEASURED = "not measured"
 
 
 class NotMeasuredError(Exception):

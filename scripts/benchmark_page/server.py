@@ -1,7 +1,7 @@
 """The tables on what the module costs the server."""
 
 from .formats import factor, table
-from .results import Results, ratio, time_cell
+from .results import NOT_MEASURED, Results, ratio, time_cell
 
 LOCKS = {
     "SET": "`SET NX PX`, released by a script",
@@ -12,7 +12,11 @@ LOCKS = {
     "Lua reentrant": "Lua, reentrant and with fencing tokens",
 }
 TIME_COLUMNS = {"pipelined": "pipelined", "not pipelined": "not pipelined", "append-only file": "pipelined, with AOF"}
-REQUESTS = {"refused": "a refusal, against `SET NX`", "renewal": "a renewal, against a script"}
+REQUESTS = {
+    "refused": "a refusal, against `SET NX`",
+    "renewal": "a renewal, against a script",
+    "long lease": "a lock of 300 s and its release, against one of 30 s, in the main thread",
+}
 OTHER_COMMANDS = {
     "GET": "`GET`, pipelined",
     "SET EX": "`SET EX`, pipelined",
@@ -47,7 +51,11 @@ def instructions_cell(results: Results, name: str) -> str:
 
 
 def requests(results: Results) -> str:
-    rows = [[label, time_cell(results["server"][title], "redislock", "time")] for title, label in REQUESTS.items()]
+    times = results["server"]
+    rows = [
+        [label, time_cell(times[title], "redislock", "time") if title in times else NOT_MEASURED]
+        for title, label in REQUESTS.items()
+    ]
 
     return table(["request", "pipelined"], rows)
 

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	key = "contested"
+	sharedKey = "contested"
 	// Nobody is to lose a lock in the middle of a measurement.
 	lease = 30 * time.Second
 )
 
 // acquire waits for the lock, and returns what releases it.
-type acquire func(context.Context) (release func())
+type acquire func(ctx context.Context, key string) (release func())
 
 var contestants = map[string]func(url string) acquire{
 	"redislock": func(url string) acquire {
 		locker, options := redislock.New(client(url)), &redislock.Options{Wait: redislock.Forever}
-		return func(ctx context.Context) func() {
+		return func(ctx context.Context, key string) func() {
 			lock := must(locker.Obtain(ctx, key, lease, options))
 			return func() { must(0, lock.Release(ctx)) }
 		}
@@ -34,14 +34,14 @@ var contestants = map[string]func(url string) acquire{
 	"bsm/redislock": func(url string) acquire {
 		// It has no pause by default. Its examples have this one.
 		locker, options := bsm.New(client(url)), &bsm.Options{RetryStrategy: bsm.LinearBackoff(100 * time.Millisecond)}
-		return func(ctx context.Context) func() {
+		return func(ctx context.Context, key string) func() {
 			lock := must(locker.Obtain(ctx, key, lease, options))
 			return func() { must(0, lock.Release(ctx)) }
 		}
 	},
 	"redsync": func(url string) acquire {
 		locker := redsync.New(goredis.NewPool(client(url)))
-		return func(ctx context.Context) func() {
+		return func(ctx context.Context, key string) func() {
 			mutex := locker.NewMutex(key, redsync.WithExpiry(lease), redsync.WithTries(math.MaxInt))
 			must(0, mutex.LockContext(ctx))
 			return func() { must(mutex.UnlockContext(ctx)) }
@@ -53,7 +53,7 @@ var contestants = map[string]func(url string) acquire{
 			// With its default of 20 ms, one slow reply can make it wait for a free lock.
 			TryNextAfter: 5 * time.Second,
 		}))
-		return func(ctx context.Context) func() {
+		return func(ctx context.Context, key string) func() {
 			_, release, err := locker.WithContext(ctx, key)
 			return must(release, err)
 		}

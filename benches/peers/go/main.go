@@ -1,4 +1,4 @@
-// The contestants of `make bench-peers` that are written in Go: `locks alone|hot NAME URL NUMBER`.
+// The contestants of `make bench-peers` that are written in Go: `locks alone|many|hot NAME URL NUMBER`.
 // contestants.py in the folder above describes the orders.
 package main
 
@@ -16,6 +16,9 @@ import (
 // For how long a hot key is held.
 const hotWork = time.Millisecond
 
+// How many locks each of many workers takes in one batch.
+const locksPerWorker = 20
+
 func main() {
 	// The contexts of real programs can be cancelled, and that costs time.
 	ctx, cancel := context.WithCancel(context.Background())
@@ -27,6 +30,8 @@ func main() {
 	switch what := os.Args[1]; what {
 	case "alone":
 		serve(func(count int, seconds float64) any { return alone(ctx, lock, count, seconds) })
+	case "many":
+		serve(func(count int, seconds float64) any { return many(ctx, lock, number, count, seconds) })
 	case "hot":
 		serve(func(_ int, seconds float64) any { return hot(ctx, lock, number, seconds) })
 	default:
@@ -49,10 +54,31 @@ func micros(since time.Time) float64 { return time.Since(since).Seconds() * 1e6 
 func alone(ctx context.Context, lock acquire, count int, seconds float64) (pairs []float64) {
 	for began := time.Now(); len(pairs) < count && time.Since(began).Seconds() < seconds; {
 		start := time.Now()
-		lock(ctx)()
+		lock(ctx, sharedKey)()
 		pairs = append(pairs, micros(start))
 	}
 	return pairs
+}
+
+// many lets each worker take a free lock of its own again and again, and returns the time per lock of each batch.
+func many(ctx context.Context, lock acquire, workers, count int, seconds float64) (times []float64) {
+	for began := time.Now(); len(times) < count && time.Since(began).Seconds() < seconds; {
+		start := time.Now()
+
+		var group sync.WaitGroup
+		for worker := range workers {
+			key := "free:" + strconv.Itoa(worker)
+			group.Go(func() {
+				for range locksPerWorker {
+					lock(ctx, key)()
+				}
+			})
+		}
+		group.Wait()
+
+		times = append(times, micros(start)/float64(workers*locksPerWorker))
+	}
+	return times
 }
 
 // hot lets the workers contend for so many seconds, and returns how long each grant was waited for.
@@ -65,7 +91,7 @@ func hot(ctx context.Context, lock acquire, workers int, seconds float64) []floa
 		group.Go(func() {
 			for time.Now().Before(end) {
 				start := time.Now()
-				release := lock(ctx)
+				release := lock(ctx, sharedKey)
 				waited := min(time.Since(start), end.Sub(start))
 				waits[worker] = append(waits[worker], waited.Seconds()*1e6)
 

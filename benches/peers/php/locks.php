@@ -105,12 +105,14 @@ function hot(RedisStore $store, int $workers, float $end): array
 
 [, $what, $name, $url, $number] = $argv;
 
+$ownKey = 'free:' . getmypid();
+
 // The workers inherit the classes that this loads.
-store($name, $url)->lock('warm-up', LEASE_SECONDS)->block(WAIT_SECONDS, fn () => true);
+store($name, $url)->lock($ownKey, LEASE_SECONDS)->block(WAIT_SECONDS, fn () => true);
 $store = store($name, $url);
 $pair = getenv('APPLICATION')
     ? inApplication(getenv('APPLICATION'), $name, $url)
-    : fn (): bool => $store->lock('bench', LEASE_SECONDS)->get(fn () => true);
+    : fn (): bool => $store->lock($ownKey, LEASE_SECONDS)->get(fn () => true);
 echo "[]\n";
 
 while (fscanf(STDIN, '%d %f', $count, $seconds) === 2) {
