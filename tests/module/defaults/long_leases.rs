@@ -2,7 +2,7 @@
 
 use super::support::{assert_pauses, crash, pair, pause, until_logged, until_slots};
 use crate::hosting::full_memory::for_each;
-use crate::support::{TIMEOUT, info_number, pipeline, waiter};
+use crate::support::{TIMEOUT, info_number, pipeline, skip_quarantine, waiter};
 use redislock_testkit::{
     Clock, Cluster, Fsync, Holder, LockInfo, Server, cmd, eventually, follow, holders, on_every_server,
     promote, slot_of, wait_in_sync,
@@ -10,10 +10,6 @@ use redislock_testkit::{
 use std::fs;
 
 const DAY: i64 = 86_400_000;
-
-fn end_quarantine(server: &Server) {
-    assert_eq!(server.connect().run("LOCK.QUARANTINE END").int(), 1);
-}
 
 #[test]
 fn the_holder_of_a_restored_lease_renews_and_releases_it() {
@@ -30,7 +26,7 @@ fn the_holder_of_a_restored_lease_renews_and_releases_it() {
         assert_eq!(client.run("LOCK.RENEW k anna 600000").int(), token);
         until_logged(&server, "long leases restored from the lease file: 1");
 
-        end_quarantine(&server);
+        skip_quarantine(&server);
         client.run("LOCK.ACQUIRE k ben 600000").assert_nil();
         assert_eq!(client.run("LOCK.RELEASE k anna").int(), 0);
         assert!(client.run("LOCK.ACQUIRE k ben 600000").int() > token);
@@ -215,7 +211,7 @@ fn the_higher_token_wins_and_other_types_stay() {
 
         // Now the dump has a later holder than the lease file.
         let older_file = fs::read(server.lease_file()).unwrap();
-        end_quarantine(&server);
+        skip_quarantine(&server);
         pipeline(&mut client, &["LOCK.RELEASE newer ben", "LOCK.ACQUIRE newer cleo 600000", "SAVE"]);
 
         server.kill9();
@@ -228,19 +224,27 @@ fn the_higher_token_wins_and_other_types_stay() {
 }
 
 #[test]
-fn a_trusted_aof_outranks_a_slot_that_was_not_zeroed_in_time() {
+fn a_release_in_the_aof_outranks_a_slot_that_was_not_zeroed_in_time() {
     on_every_server(|version| {
-        let server = Server::builder(version).aof(Fsync::Always).start();
-        server.connect().run("LOCK.ACQUIRE k anna 600000").int();
-        until_slots(&server, 1);
+        for fsync in [Fsync::Always, Fsync::No] {
+            let server = Server::builder(version).aof(fsync).start();
+            let mut client = server.connect();
 
-        let before_release = fs::read(server.lease_file()).unwrap();
-        server.connect().run("LOCK.RELEASE k anna").int();
-        server.kill9();
-        fs::write(server.lease_file(), before_release).unwrap();
+            // The AOF has a release of the second key, too, but of an earlier lease.
+            pipeline(&mut client, &["LOCK.ACQUIRE again anna 600000", "LOCK.RELEASE again anna"]);
+            pipeline(&mut client, &["LOCK.ACQUIRE again anna 600000", "LOCK.ACQUIRE k anna 600000"]);
+            until_slots(&server, 2);
 
-        server.restart();
-        server.connect().run("LOCK.ACQUIRE k ben 30000").int();
+            let before_release = fs::read(server.lease_file()).unwrap();
+            client.run("LOCK.RELEASE k anna").int();
+            client.run("PING");
+            server.kill9();
+            fs::write(server.lease_file(), before_release).unwrap();
+
+            server.restart();
+            assert_eq!(["k", "again"].map(|key| holders(&mut server.connect(), key).len()), [0, 1]);
+            until_slots(&server, usize::from(fsync == Fsync::No));
+        }
     });
 }
 
@@ -354,7 +358,7 @@ fn a_replica_that_restarts_restores_nothing_that_its_primary_has_released() {
         wait_in_sync(&primary, &replica);
 
         promote(&replica);
-        end_quarantine(&replica);
+        skip_quarantine(&replica);
         replica.connect().run("LOCK.ACQUIRE k ben 30000").int();
     });
 }

@@ -73,8 +73,8 @@ fn config_reads_changes_and_saves_the_settings() {
         assert!(client.run("LOCK.ACQUIRE k A 7000").int() > 0);
         assert!(client.run("LOCK.ACQUIRE k2 A 7001").error().contains("between 1 and 7000"));
 
-        for flag in ["lock.quarantine", "lock.foreign-locks"] {
-            assert_eq!(config_get(&mut client, flag), "no");
+        for (flag, default) in [("lock.quarantine", "auto"), ("lock.foreign-locks", "no")] {
+            assert_eq!(config_get(&mut client, flag), default);
             cmd!(client, "CONFIG", "SET", flag, "yes").assert_ok();
             assert_eq!(config_get(&mut client, flag), "yes");
             cmd!(client, "CONFIG", "SET", flag, "no").assert_ok();

@@ -20,12 +20,12 @@ fn the_recommended_setups_start_without_a_warning() {
         let server = Server::builder(version).default_user_on();
         let with_aof = server.clone().aof(Fsync::EverySec);
 
-        let plain = warnings(&with_aof.clone().start());
+        let plain = warnings(&with_aof.clone().module_args(["quarantine", "no"]).start());
         assert!(plain.iter().any(|line| line.contains("a crash can lose the last grants")), "{plain:?}");
 
-        let synced = server.aof(Fsync::Always);
+        let synced = server.clone().aof(Fsync::Always);
         let quarantined = with_aof.clone().module_args(["quarantine", "yes", "quarantine-time", "30000"]);
-        for setup in [synced, quarantined] {
+        for setup in [server, with_aof.clone(), synced, quarantined] {
             assert_eq!(warnings(&setup.start()), [""; 0]);
         }
 
@@ -49,7 +49,8 @@ fn the_recommended_setups_start_without_a_warning() {
 #[test]
 fn the_advice_for_a_server_without_an_aof_keeps_its_data() {
     on_every_server(|version| {
-        let lines = warnings(&Server::builder(version).config("appendonly", "no").start());
+        let builder = Server::builder(version).config("appendonly", "no").module_args(["quarantine", "no"]);
+        let lines = warnings(&builder.start());
 
         assert!(lines.iter().any(|line| line.contains("CONFIG SET appendonly yes")), "{lines:?}");
     });

@@ -3,7 +3,9 @@
 
 use super::rdb_and_aof::Persistence;
 use crate::support::info_number;
-use redislock_testkit::{Client, Clock, Server, cmd, now_ms, on_every_server, promote, wait_in_sync};
+use crate::support::promote_without_quarantine;
+use crate::support::skip_quarantine;
+use redislock_testkit::{Client, Clock, Server, cmd, now_ms, on_every_server, wait_in_sync};
 
 /// Raises the token counter by an hour, and returns it. Tokens also follow the clock, which would otherwise hide a lost
 /// counter. This leaves no lock behind.
@@ -31,6 +33,7 @@ fn restart_from_rewritten_aof(server: &Server) {
     server.rewrite_aof();
     server.kill9();
     server.restart();
+    skip_quarantine(server);
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn tokens_increase_after_full_sync_and_promotion() {
             assert!(streamed_token > synced_token);
             wait_in_sync(&primary, &replica);
 
-            promote(&replica);
+            promote_without_quarantine(&replica);
 
             assert_next_token_exceeds(&replica, streamed_token);
         }
