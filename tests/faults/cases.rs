@@ -216,6 +216,30 @@ fn a_lease_may_grow_by_the_delay_of_a_transfer_and_no_more() {
 }
 
 #[test]
+fn a_crash_may_lose_a_long_lease_only_in_its_first_moment() {
+    let millis = Duration::from_millis;
+    let promises = Promises {
+        is_durable: false,
+        quarantine_time: millis(100),
+        write_delay: Some(millis(20)),
+        ..Promises::ALL
+    };
+
+    let overlaps = |fault: &str, crash: u64, rival: &str| {
+        let events = ["0 1 A acquire 300 = 5", rival].map(event).into();
+        let faults =
+            vec![(millis(crash), format!("{fault}: begins")), (millis(crash + 5), format!("{fault}: over"))];
+
+        judge(&History { events, faults, ..History::default() }, promises).len()
+    };
+
+    assert_eq!(overlaps("KillPrimary", 10, "150 151 B acquire 10 = 6"), 0);
+    assert_eq!(overlaps("KillPrimary", 10, "50 51 B acquire 10 = 6"), 1, "in the quarantine");
+    assert_eq!(overlaps("KillPrimary", 30, "150 151 B acquire 10 = 6"), 1, "the file has the lease");
+    assert_eq!(overlaps("RestartPrimary", 10, "150 151 B acquire 10 = 6"), 1, "a clean stop loses nothing");
+}
+
+#[test]
 fn a_long_lease_is_safe_unless_it_is_lost_and_then_for_the_time_of_a_quarantine() {
     let promises = Promises {
         is_durable: false,

@@ -254,9 +254,9 @@ impl History {
         self.has_fault(&["MoveSlot"], event.sent, event.ended)
     }
 
-    /// Whether a failover after a primary's crash overlapped this interval.
-    pub(crate) fn promotes_between(&self, from: At, until: At) -> bool {
-        self.has_fault(&["Promote", "Sentinel"], from, until)
+    /// Whether a primary's crash, up to its restart or its replacement, overlapped this interval.
+    pub(crate) fn kills_primary_between(&self, from: At, until: At) -> bool {
+        self.has_fault(&["Promote", "Sentinel", "KillPrimary"], from, until)
     }
 
     /// Whether a primary was paused in the last second of this request. On a busy machine, a pause can outlast a timeout.

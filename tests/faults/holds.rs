@@ -100,7 +100,7 @@ impl Holds {
 
                 let state = states.entry((&event.request.owner, key)).or_default();
                 if promises.one_primary {
-                    state.allow_for_promotion(event, history);
+                    state.allow_for_crash(event, history);
                 }
 
                 Update { holds: &mut holds, state, key, event, promises }.apply(outcome);
@@ -136,12 +136,12 @@ struct OwnerState {
 }
 
 impl OwnerState {
-    /// A promoted replica may have missed the end of a lease, and `quarantine yes` lets its holder renew and release.
-    /// So after a promotion, a success does not prove that the owner has held the lock in the meantime.
-    fn allow_for_promotion(&mut self, event: &Event, history: &History) {
+    /// A promoted replica or an old dump may lack the end of a lease, and a quarantine lets its holder renew and release.
+    /// So after a crash, a success does not prove that the owner has held the lock in the meantime.
+    fn allow_for_crash(&mut self, event: &Event, history: &History) {
         if let Some(hold) = &mut self.hold
             && hold.valid_until < event.ended
-            && history.promotes_between(hold.valid_until, event.ended)
+            && history.kills_primary_between(hold.valid_until, event.ended)
         {
             hold.max_valid_until = hold.max_valid_until.min(hold.valid_until);
         }

@@ -41,6 +41,8 @@ pub(crate) fn inject(stage: &Stage, fault: &Fault) {
         Kind::Partition => partition_all_but(stage, target, fault.lasts),
 
         Kind::StaleLease => keep_stale_leases(stage),
+        Kind::KillPrimary => restart_primary(stage, Server::kill9, fault.lasts),
+        Kind::RestartPrimary => restart_primary(stage, |server| _ = server.terminate(), fault.lasts),
         Kind::Promote | Kind::Sentinel => replace_primary(stage, fault),
         Kind::Failover => swap_roles(stage),
         Kind::MoveSlot | Kind::MoveSlotAtomically => move_slot(stage, fault),
@@ -65,7 +67,9 @@ pub(crate) fn inject(stage: &Stage, fault: &Fault) {
 /// limit (docs/guarantees.md), so eviction is turned off during the fault.
 fn may_lose_evicted_lock(main: &Server, kind: Kind) -> bool {
     match kind {
-        Kind::Kill | Kind::PowerLoss | Kind::FullDisk => main.version().is_redis_6(),
+        Kind::Kill | Kind::KillPrimary | Kind::RestartPrimary | Kind::PowerLoss | Kind::FullDisk => {
+            main.version().is_redis_6()
+        }
         Kind::Failover => !main.version().has_post_notification_jobs(),
         _ => false,
     }
@@ -77,6 +81,21 @@ fn crash(server: &Server, kill: fn(&Server), lasts: Duration) {
     // Restart quickly, while leases that the server may have lost are still valid.
     thread::sleep(lasts / 5);
     server.recover();
+}
+
+fn restart_primary(stage: &Stage, stop: fn(&Server), lasts: Duration) {
+    let primary = &stage.servers()[stage.main()];
+
+    // It may have begun the run as the replica.
+    let text = fs::read_to_string(primary.config_file()).expect("the server has a configuration");
+    let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("replicaof")).collect();
+    fs::write(primary.config_file(), lines.join("\n")).expect("the server's folder can be written");
+
+    crash(primary, stop, lasts);
+
+    for replica in stage.servers().iter().filter(|server| server.port() != primary.port()) {
+        wait_in_sync(primary, replica);
+    }
 }
 
 fn fill_disk(server: &Server, fault: &Fault) {

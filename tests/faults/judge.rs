@@ -49,9 +49,13 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
 }
 
 fn violations_of_key(key: &KeyHistory<'_>, history: &History, promises: Promises) -> Vec<Violation> {
-    let mut violations = key.overlapping_holds(promises.quarantine_time);
+    let mut violations = key.overlapping_holds(history, promises);
 
-    if promises.one_primary {
+    // If a crash loses the release of a long lease, the lease returns, and outlasts the quarantine.
+    let may_outlast_holder = promises.write_delay.is_some()
+        && key.holds.iter().any(|hold| hold.longest_ttl > promises.quarantine_time);
+
+    if promises.one_primary && !may_outlast_holder {
         violations.extend(key.refusals_while_free());
         violations.extend(key.fifo_violations(history));
         violations.extend(key.missed_hand_offs());
@@ -117,7 +121,7 @@ fn split_by_key<'h>(history: &'h History, holds: &'h Holds) -> Vec<KeyHistory<'h
 
 impl KeyHistory<'_> {
     /// Finds overlapping holds that violate mutual exclusion or a semaphore's limit.
-    fn overlapping_holds(&self, quarantine_time: Duration) -> Vec<Violation> {
+    fn overlapping_holds(&self, history: &History, promises: Promises) -> Vec<Violation> {
         let mut violations = Vec::new();
         let mut still_valid: Vec<&Hold> = Vec::new();
 
@@ -125,7 +129,7 @@ impl KeyHistory<'_> {
             still_valid.retain(|earlier| earlier.valid_until > hold.valid_from);
 
             let mut concurrent = still_valid.clone();
-            concurrent.retain(|earlier| !may_overlap(earlier, hold, &self.events, quarantine_time));
+            concurrent.retain(|earlier| !may_overlap(earlier, hold, &self.events, history, promises));
             concurrent.push(hold);
 
             if exceed_a_limit(&concurrent) {

@@ -47,6 +47,8 @@ worlds! {
     one_server_that_lasts 1
     one_server_that_syncs 2
     one_server_that_forgets 3
+    default_settings_on_one_server 19
+    default_settings_with_long_leases 20
     failover 4
     promotion 5
     cluster 6
@@ -89,7 +91,7 @@ fn new_seeds() {
     }
 }
 
-/// The history checker must detect each seeded bug: a patch in `planted/`, a missing setting or a faulty client.
+/// The history checker must detect each seeded bug: a patch in `planted/`, an unsafe setting or a faulty client.
 mod planted {
     use std::env;
     use std::process::Command;
@@ -161,9 +163,11 @@ mod planted {
 
     #[test]
     fn no_quarantine() {
-        // The seeded bug is the missing `quarantine` setting.
-        let settings = |builder: Builder| builder;
-        find(&World { settings, ..world::one_server_that_forgets() }, SHORT);
+        let settings = |builder: Builder| builder.save().module_args(["quarantine", "no"]);
+
+        for world in [world::default_settings_on_one_server, world::default_settings_with_long_leases] {
+            find(&World { settings, ..world() }, SHORT);
+        }
     }
 
     #[test]

@@ -32,6 +32,10 @@ pub(crate) enum Kind {
     Partition,
     /// The first node of a majority has leases that no other node has, until the end of the run.
     StaleLease,
+    /// The primary is killed, and restarts as the primary from what its last clean stop has left.
+    KillPrimary,
+    /// The primary gets SIGTERM, and restarts as the primary.
+    RestartPrimary,
     /// The primary is killed and its replica promoted.
     Promote,
     /// The primary is killed, and a Sentinel promotes its replica.

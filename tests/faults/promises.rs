@@ -20,6 +20,8 @@ pub(crate) struct Promises {
     pub(crate) transfer_delay: Duration,
     /// The minimum time for which a lease stays protected if a failover loses it.
     pub(crate) quarantine_time: Duration,
+    /// If the lease file and the replica keep the long leases: how long a change may take to reach them.
+    pub(crate) write_delay: Option<Duration>,
 }
 
 impl Promises {
@@ -32,5 +34,6 @@ impl Promises {
         one_primary: true,
         transfer_delay: Duration::ZERO,
         quarantine_time: Duration::MAX,
+        write_delay: None,
     };
 }

@@ -4,13 +4,17 @@
 //! `quarantine-time`. Receipts tell the history checker what was lost. After each grant and renewal, the holder writes
 //! a receipt on the same connection, so a server that has the receipt also has the lease. Each client reads the
 //! receipts before it requests the lock.
+//!
+//! Receipts say nothing about a server's lease file, which a crash leaves although it loses the keys. In a world that
+//! relies on that file, a grant or renewal counts as lost only if it came in the last moment before the crash.
 
 use std::time::Duration;
 
 use redislock_testkit::Reply;
 
-use crate::history::{At, Event, Outcome, Request, Verb};
+use crate::history::{At, Event, History, Outcome, Request, Verb};
 use crate::holds::Hold;
+use crate::promises::Promises;
 
 /// The command that writes the receipt for a request that was sent at this time.
 pub(crate) fn write(request: &Request, sent: At) -> [String; 4] {
@@ -31,8 +35,10 @@ pub(crate) fn may_overlap(
     earlier: &Hold,
     later: &Hold,
     events: &[&Event],
-    quarantine_time: Duration,
+    history: &History,
+    promises: Promises,
 ) -> bool {
+    let Promises { quarantine_time, write_delay, .. } = promises;
     if earlier.longest_ttl <= quarantine_time {
         return false;
     }
@@ -40,7 +46,10 @@ pub(crate) fn may_overlap(
     let receipt = receipt_seen(earlier, later, events);
     let protected_until = |lease: &&Event| {
         let ttl = Duration::from_millis(lease.request.ttl);
-        let is_lost = receipt.is_none_or(|micros| micros < lease.sent.as_micros());
+        let is_lost = match write_delay {
+            Some(delay) => history.kills_primary_between(lease.sent, lease.ended + delay),
+            None => receipt.is_none_or(|micros| micros < lease.sent.as_micros()),
+        };
 
         lease.sent + if is_lost { ttl.min(quarantine_time) } else { ttl }
     };

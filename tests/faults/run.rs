@@ -22,9 +22,11 @@ use crate::world::{Shape, World};
 const USERS: usize = 48;
 const WATCHERS: usize = 2;
 
-/// Only a group has keepers and schedulers.
+/// The users with long leases. A group has keepers, a world that relies on the lease file has tenants, and both have
+/// schedulers.
 const KEEPERS: usize = 12;
 const SCHEDULERS: usize = 2;
+const TENANTS: usize = 6;
 
 /// With independent nodes, more users would only cause split votes.
 const GUARDIANS: usize = 10;
@@ -146,6 +148,7 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
         let count = match world.shape {
             Shape::Voting(_) => GUARDIANS + REDLOCK_USERS + CROWDS,
             Shape::Group { .. } => USERS + WATCHERS + KEEPERS + SCHEDULERS,
+            _ if world.relies_on_lease_file() => USERS + WATCHERS + TENANTS + SCHEDULERS,
             _ => USERS + WATCHERS,
         };
         let begin = |index| {
@@ -158,12 +161,13 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
                 _ if index < USERS => User::new(stage, index, seed).live(),
                 _ if index < USERS + WATCHERS => User::new(stage, index, seed).watch(),
                 _ if index >= count - SCHEDULERS => User::new(stage, index, seed).schedule_jobs(),
+                _ if world.relies_on_lease_file() => User::new(stage, index, seed).hold_long_leases(),
                 _ => Keeper::new(User::new(stage, index, seed), world.reclaims_too_late).live(),
             })
         };
         let users: Vec<_> = (0..count).map(begin).collect();
-        scope.spawn(|| stage.inject_all(&small));
-        scope.spawn(|| stage.inject_all(&others));
+        scope.spawn(|| stage.inject_all(&small, Duration::ZERO));
+        scope.spawn(|| stage.inject_all(&others, world.calm()));
 
         let observed = if world.syncs_long_leases { stage.servers() } else { &[] };
         let observers: Vec<_> =

@@ -133,19 +133,21 @@ impl Stage {
         }
     }
 
-    /// Injects each fault at its scheduled time.
-    pub(crate) fn inject_all(&self, plan: &[&Fault]) {
+    /// Injects each fault at its scheduled time, but no sooner than `calm` after the previous one.
+    pub(crate) fn inject_all(&self, plan: &[&Fault], calm: Duration) {
         for fault in plan {
             thread::sleep(fault.at.saturating_sub(self.now()));
 
-            // A group's faults take longer than scheduled, so the run can end before the schedule does.
-            if self.group().is_some() && self.is_over() {
+            // A group's faults and the calm take longer than scheduled, so the run can end before the schedule does.
+            if (self.group().is_some() || !calm.is_zero()) && self.is_over() {
                 return;
             }
 
             self.note(format!("{fault}: begins"));
             inject(self, fault);
             self.note(format!("{:?}: over", fault.kind));
+
+            thread::sleep(calm.min(self.length.saturating_sub(self.now())));
         }
     }
 

@@ -28,6 +28,9 @@ pub(crate) const QUARANTINE_TIME: u64 = 4_000;
 /// The keys that all users contend for. The last two share a slot, for multi-key requests.
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "{p}x", "{p}y"];
 
+/// Leases on these keys may be as long as `max-ttl` allows.
+const LONG_KEYS: [&str; 3] = ["long:a", "long:b", "long:c"];
+
 /// Most requests for this key are for permits, so that semaphore holders often overlap.
 const SEMAPHORE: &str = KEYS[3];
 
@@ -309,6 +312,27 @@ impl<'s> User<'s> {
             let take = Request { ttl: self.stage.max_ttl, ..self.request(Verb::Acquire, &[&key]) };
             self.ask(take);
             self.pause(10, 40);
+        }
+
+        self.events
+    }
+
+    /// Takes leases of `max-ttl`, keeps them for seconds, and sometimes renews them meanwhile.
+    pub(crate) fn hold_long_leases(mut self) -> Vec<Event> {
+        while !self.stage.is_over() {
+            let key = self.rng.choice(LONG_KEYS).expect("there are keys");
+
+            self.life += 1;
+            let take = Request { ttl: self.stage.max_ttl, ..self.request(Verb::Acquire, &[key]) };
+
+            if matches!(self.ask(take.clone()), Some(Outcome::Held(_))) {
+                self.pause(0, take.ttl / 2);
+                if self.rng.bool() && self.renew(&take, take.ttl) {
+                    self.pause(0, take.ttl / 2);
+                }
+                self.ask(Request { verb: Verb::Release, ..take });
+            }
+            self.pause(10, 80);
         }
 
         self.events

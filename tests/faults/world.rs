@@ -39,7 +39,7 @@ pub(crate) struct World {
     pub(crate) planted: Option<&'static str>,
     /// Whether the members of a group have the setting `replicas`.
     pub(crate) has_setting: bool,
-    /// Whether they have the setting `sync-long-leases`.
+    /// Whether they leave the setting `sync-long-leases` on.
     pub(crate) syncs_long_leases: bool,
     /// A seeded bug in the users of a group: they reclaim expired leases.
     pub(crate) reclaims_too_late: bool,
@@ -89,6 +89,30 @@ pub(crate) fn one_server_that_forgets() -> World {
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
+    }
+}
+
+/// One server without any setting of the module, which saves a dump when it is stopped. No lease is long.
+pub(crate) fn default_settings_on_one_server() -> World {
+    World {
+        name: "default_settings_on_one_server",
+        settings: Builder::save,
+        kinds: &[KillPrimary, RestartPrimary, Stop, Cut, Slow, HalfOpen],
+        ..one_server_that_forgets()
+    }
+}
+
+/// The same with a replica, and with long leases. Only the scale of time differs from the default: a quarantine lasts
+/// for a second, and not for 30.
+pub(crate) fn default_settings_with_long_leases() -> World {
+    let second = Duration::from_secs(1);
+
+    World {
+        name: "default_settings_with_long_leases",
+        settings: |builder| builder.save().module_args(["quarantine-time", "1000"]),
+        kinds: &[KillPrimary, RestartPrimary, Promote, Failover, Evict, Cut, Slow, HalfOpen],
+        promises: Promises { quarantine_time: second, write_delay: Some(second), ..promotion().promises },
+        ..promotion()
     }
 }
 
@@ -282,11 +306,25 @@ impl World {
     /// Extends `length` for worlds that need longer runs. A failover and its quarantine take seconds, and so does
     /// detecting a missed hand-off.
     pub(crate) fn stretch(&self, length: Duration) -> Duration {
-        if matches!(self.shape, Shape::Group { .. }) || self.kinds.contains(&StaleLease) {
+        if matches!(self.shape, Shape::Group { .. })
+            || self.kinds.contains(&StaleLease)
+            || self.relies_on_lease_file()
+        {
             3 * length
         } else {
             length
         }
+    }
+
+    /// Whether there are long leases, which no majority confirms.
+    pub(crate) fn relies_on_lease_file(&self) -> bool {
+        self.promises.write_delay.is_some()
+    }
+
+    /// The least time between two crashes or changes of role. The quarantine must end, and new long leases must reach the
+    /// file, or the next fault has none that it must keep.
+    pub(crate) fn calm(&self) -> Duration {
+        self.promises.write_delay.map_or(Duration::ZERO, |delay| self.promises.quarantine_time + 2 * delay)
     }
 
     /// The longest lease of a run. Most groups allow leases that are longer than their `quarantine-time`.
@@ -294,6 +332,7 @@ impl World {
         match self.shape {
             Shape::Group { .. } if seed.is_multiple_of(5) => QUARANTINE_TIME,
             Shape::Group { .. } => 3 * QUARANTINE_TIME,
+            _ if self.relies_on_lease_file() => 10 * MAX_TTL,
             // On a busy machine, a short lease can expire during acquisition, which would look like a missed hand-off.
             _ if self.kinds.contains(&StaleLease) => 15 * MAX_TTL,
             _ => MAX_TTL,
@@ -309,8 +348,8 @@ impl World {
         if max_ttl > QUARANTINE_TIME {
             arguments = format!("{arguments} quarantine-time {QUARANTINE_TIME}");
         }
-        if self.syncs_long_leases {
-            arguments.push_str(" sync-long-leases yes");
+        if !self.syncs_long_leases {
+            arguments.push_str(" sync-long-leases no");
         }
 
         arguments.split(' ').map(str::to_owned).collect()

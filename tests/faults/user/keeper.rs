@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use redislock_testkit::Reply;
 
-use super::{QUARANTINE_TIME, User};
+use super::{LONG_KEYS, QUARANTINE_TIME, User};
 use crate::history::{At, Event, Mode, Outcome, Request, Verb};
 use crate::receipts;
 
 /// No lease on these keys is longer than a quarantine, so mutual exclusion must hold without exception.
 const KEYS: [&str; 5] = ["e", "f", "g", "{q}x", "{q}y"];
 const PAIR: [&str; 2] = ["{q}x", "{q}y"];
-
-/// Leases on these keys may be as long as `max-ttl` allows.
-const LONG_KEYS: [&str; 3] = ["long:a", "long:b", "long:c"];
 
 /// How many of its expired leases a faulty keeper reclaims.
 const REMEMBERED: usize = 3;
