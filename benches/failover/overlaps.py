@@ -128,8 +128,9 @@ def keep_by_reclaim(connection: Connection, lock: LongLock) -> int | None:
         return connection.call("LOCK.RENEW", lock.key, lock.key, LONG_TTL, "RECLAIM", lock.token)
 
 
-REPLICAS = f"replicas 2 quarantine-time {LONG_TTL} sync-long-leases yes"
-WITHOUT_REPLICAS = Contestant("redislock", "", acquire, release, keep_by_renewal, module=MODULE)
+SHORT_QUARANTINE = f"quarantine-time {LONG_TTL}"
+REPLICAS = f"replicas 2 {SHORT_QUARANTINE} sync-long-leases yes"
+WITHOUT_REPLICAS = Contestant("redislock", SHORT_QUARANTINE, acquire, release, keep_by_reclaim, module=MODULE)
 WITH_REPLICAS = Contestant("redislock, replicas 2", REPLICAS, acquire, release, keep_by_reclaim, module=MODULE)
 
 CONTESTANTS = [
@@ -254,7 +255,9 @@ def cut_off(servers: Deployment) -> None:
     servers.network.silent = True
     servers.network.silence()
     await_promotion(servers)
-    time.sleep(3)
+
+    # The new primary's quarantine would cover a shorter partition, and hide that the old one goes on granting.
+    time.sleep(LONG_TTL / 1000 + 3)
     servers.primary.kill()
 
 
