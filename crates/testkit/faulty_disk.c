@@ -3,6 +3,7 @@
  * Only the module writes with pwrite. While the server's folder has a file "frozen", that call and fdatasync block. While it has
  * a file "full", pwrite can't make a file longer. */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -26,4 +27,10 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
 int fdatasync(int fd) {
     wait_while_frozen();
     return (int)syscall(SYS_fdatasync, fd);
+}
+
+/* Valkey loads modules so that they find libc before this library. */
+void *dlopen(const char *file, int flags) {
+    void *(*next)(const char *, int) = (void *(*)(const char *, int))dlsym(RTLD_NEXT, "dlopen");
+    return next ? next(file, flags & ~RTLD_DEEPBIND) : NULL;
 }

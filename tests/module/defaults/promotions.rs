@@ -4,8 +4,10 @@ use super::support::{
     assert_grants, assert_pauses, crash, fail_over, pair, pause, until_logged, without_pings,
 };
 use crate::support::group::{fail_over_in_cluster, until_field};
-use crate::support::{command_calls, let_tick_pass};
-use redislock_testkit::{Cluster, Port, Proxy, Server, follow, on_every_server, promote, wait_in_sync};
+use crate::support::{TIMEOUT, command_calls, let_tick_pass};
+use redislock_testkit::{
+    Cluster, Port, Proxy, Server, eventually, follow, on_every_server, promote, wait_in_sync,
+};
 
 #[test]
 fn a_lagging_replica_pauses_after_its_promotion() {
@@ -111,20 +113,31 @@ fn a_failover_during_a_pause_inherits_its_rest_unless_it_was_ended() {
     });
 }
 
+/// Connects a new replica, and returns how many beacons it gets. A replica without the module could crash on one.
+fn beacons_for_a_new_replica(primary: &Server) -> u64 {
+    let replica = Server::builder(primary.version()).replica_of(primary).start();
+    wait_in_sync(primary, &replica);
+    eventually(TIMEOUT, || primary.connect().run("INFO replication").text().contains("state=online"));
+
+    let_tick_pass(primary);
+    wait_in_sync(primary, &replica);
+    command_calls(&replica, "lock.apply")
+}
+
 #[test]
-fn a_server_that_never_had_a_lock_sends_no_beacon_to_a_replica_without_the_module() {
+fn a_server_in_quarantine_sends_beacons_only_if_it_has_had_a_lock() {
     on_every_server(|version| {
-        let (primary, replica) = pair(&Server::builder(version));
-        promote(&replica);
-        assert_pauses(&replica);
-        drop(primary);
+        for has_had_lock in [false, true] {
+            let (primary, replica) = pair(&Server::builder(version));
+            if has_had_lock {
+                assert_grants(&primary);
+                wait_in_sync(&primary, &replica);
+            }
 
-        let plain = Server::builder(version).without_module().replica_of(&replica).start();
-        wait_in_sync(&replica, &plain);
-        let_tick_pass(&replica);
-        wait_in_sync(&replica, &plain);
-
-        assert_eq!(plain.info("unexpected_error_replies"), "0");
+            promote(&replica);
+            assert_pauses(&replica);
+            assert_eq!(beacons_for_a_new_replica(&replica) > 0, has_had_lock);
+        }
     });
 }
 
@@ -137,12 +150,7 @@ fn a_retired_server_sends_no_beacon() {
         primary.reconfigure(|builder| builder.module_args(["retire", "yes"]));
         crash(&primary);
         assert!(pause(&primary) > 0);
-
-        let plain = Server::builder(version).without_module().replica_of(&primary).start();
-        wait_in_sync(&primary, &plain);
-        let_tick_pass(&primary);
-        wait_in_sync(&primary, &plain);
-        assert_eq!(plain.info("unexpected_error_replies"), "0");
+        assert_eq!(beacons_for_a_new_replica(&primary), 0);
 
         // The quarantine no longer matters, so the module leaves nothing behind.
         primary.terminate();
