@@ -202,7 +202,7 @@ func TestAWaiterThatIsCancelledInAnOutageGivesUpOnlyItsOwnTurn(t *testing.T) {
 	isInterrupted.Store(true)
 	ok(t, s.Do(background, "REPLICAOF", "127.0.0.1", silent.Addr().(*net.TCPAddr).Port).Err())
 	until(t, func() bool { return refusals.Load() > 0 })
-	ok(t, s.Do(background, "REPLICAOF", "NO", "ONE").Err())
+	s.promote(t)
 
 	// The second waiter stays behind the first one, while that one tries three more times.
 	cancelWaiter["third"]()

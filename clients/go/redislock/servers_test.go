@@ -139,6 +139,13 @@ func closing[C redis.UniversalClient](t *testing.T, client C) C {
 	return client
 }
 
+// promote makes the server a primary that grants at once.
+func (s *server) promote(t *testing.T) {
+	t.Helper()
+	ok(t, s.Do(background, "REPLICAOF", "NO", "ONE").Err())
+	ok(t, s.Do(background, "LOCK.QUARANTINE", "END").Err())
+}
+
 func (s *server) holds(key string) bool { return s.Exists(background, key).Val() == 1 }
 
 func (s *server) awaitFree(t *testing.T, key string) {

@@ -185,7 +185,7 @@ func TestWaitersKeepTheirOrderWhenTheirMailboxIsLost(t *testing.T) {
 
 	ok(t, s.Do(background, "REPLICAOF", "127.0.0.1", silent.Addr().(*net.TCPAddr).Port).Err())
 	until(t, func() bool { return s.info("Errorstats", "errorstat_READONLY") != "" })
-	ok(t, s.Do(background, "REPLICAOF", "NO", "ONE").Err())
+	s.promote(t)
 
 	s.awaitWaiters(t, "k", count)
 	equal(t, slices.Equal(s.queue("k"), before), true)
@@ -230,7 +230,7 @@ func TestWaitersKeepTheirOrderWhenTheyAreInterruptedTwice(t *testing.T) {
 		ok(t, s.ConfigResetStat(background).Err())
 		ok(t, s.Do(background, "REPLICAOF", "127.0.0.1", silent.Addr().(*net.TCPAddr).Port).Err())
 		until(t, func() bool { return s.info("Errorstats", "errorstat_READONLY") != "" })
-		ok(t, s.Do(background, "REPLICAOF", "NO", "ONE").Err())
+		s.promote(t)
 	}
 
 	isLimited.Store(true)
