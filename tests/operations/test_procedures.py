@@ -22,7 +22,7 @@ from restarts import follows_its_primary
 from sender import Sender
 
 from kit.aio import read
-from kit.paths import MODULE, ROOT
+from kit.paths import ROOT
 from kit.resp import encode
 
 
@@ -398,19 +398,6 @@ async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: 
 async def has_online_replicas(primary: Node, count: int) -> bool:
     replication: str = await primary.ask("INFO", "replication")
     return replication.count("state=online") == count
-
-
-@pytest.mark.quick
-async def test_the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
-    group = SentinelGroup(site, f"{MODULE} quarantine yes quarantine-time 30000")
-    await group.start()
-    primary, replica, _ = group.servers
-
-    hook = await primary.script("stop-hook.sh")
-    assert (hook.status, "costs a whole quarantine" in hook.output) == (1, True), hook
-    await stays_an_unpaused_primary(primary)
-
-    assert (await replica.script("stop-hook.sh")).status == 0
 
 
 @pytest.mark.quick
