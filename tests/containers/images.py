@@ -112,6 +112,16 @@ class Container:
         self.entrypoint: list[str] = settings.get("Entrypoint", [])
         self.default_arguments: list[str] = settings.get("Cmd", [])
         self.process: subprocess.Popen[bytes] | None = None
+        self._options: list[str] = []
+        self._prefix: list[str] = []
+
+    def make_read_only(self, *volumes: str) -> None:
+        """Lets later servers write only to these folders, as `docker run --read-only` does."""
+        mounts = [f"mount -o bind {volume} {volume}" for volume in volumes]
+        script = " && ".join([*mounts, "mount -o remount,bind,ro /", 'cd "$PWD"', 'exec "$@"'])
+
+        self._options = ["--cap-add", "CAP_SYS_ADMIN"]
+        self._prefix = ["sh", "-c", script, "sh"]
 
     def run(self, *command: str) -> str:
         return self.store.buildah("run", self.name, "--", *command)
@@ -125,9 +135,9 @@ class Container:
     def _isolated(self, command: list[str], user: int = 0) -> list[str]:
         isolated = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
         with_loopback = ["sh", "-c", 'busybox ip link set lo up && exec "$@"', "sh"]
-        run = [*self.store.env, "buildah", "run", "--user", str(user), self.name, "--", *command]
+        run = [*self.store.env, "buildah", "run", *self._options, "--user", str(user), self.name, "--"]
 
-        return [*isolated, *with_loopback, *run]
+        return [*isolated, *with_loopback, *run, *self._prefix, *command]
 
     def refusal(self, command: list[str]) -> str:
         """Returns the output of a server that must fail to start."""

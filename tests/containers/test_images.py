@@ -124,6 +124,35 @@ def test_the_module_can_be_left_out(container: Container) -> None:
         assert "lock" not in container.modules()
 
 
+def test_with_a_read_only_root_a_long_lease_survives_a_crash(container: Container) -> None:
+    container.make_read_only("/data")
+    command = [*container.entrypoint, "--appendonly", "no"]
+
+    with container.started(command):
+        assert "Read-only file system" in container.call("CONFIG", "REWRITE")
+        token = container.call("LOCK.ACQUIRE", "k", "anna", LONG)
+        wait_until("the lease is on disk", lambda: any(b"anna" in it.read_bytes() for it in data_of(container)))
+
+    with container.started(command):
+        assert container.call("LOCK.ACQUIRE", "other", "ben", LONG).startswith("QUARANTINE")
+        assert container.call("LOCK.RENEW", "k", "anna", LONG, "RECLAIM", token) == token
+
+
+def data_of(container: Container) -> Iterator[Path]:
+    return (container.root / "data").iterdir()
+
+
+def test_without_a_writable_folder_it_grants_after_a_quarantine(container: Container) -> None:
+    container.make_read_only()
+
+    with container.started([*container.entrypoint, "--appendonly", "no", "--save", ""]):
+        assert container.call("SET", "customer", 1) == "OK"
+        assert container.call("LOCK.ACQUIRE", "k", "anna", LONG).startswith("QUARANTINE")
+
+        assert container.call("LOCK.QUARANTINE", "END") == "1"
+        assert container.call("LOCK.ACQUIRE", "k", "anna", LONG).isdigit()
+
+
 def save_a_customer(container: Container, options: list[str]) -> None:
     """Leaves an RDB file and no append-only file, as the official image does."""
     official = next((container.root / "usr/local/libexec/redislock").glob("*-server")).relative_to(container.root)
