@@ -88,7 +88,7 @@ async def take_step_2(deployment: Deployment) -> None:
 
     if deployment.site.server in OLD_SERVERS:
         await restart_all(deployment, module_line(line), follows_its_primary)
-    else:
+    elif not isinstance(deployment, SingleServer):
         for server in await deployment.replicas() + await deployment.primaries():
             await send(server, title)
 

@@ -4,9 +4,10 @@ import shutil
 from pathlib import Path
 
 import pytest
-from groups import OLD_SETTINGS, SentinelGroup
+from groups import OLD_SETTINGS, SentinelGroup, SingleServer
 from load import LOCK, LongHolder, answer_to, under_load
-from nodes import Site
+from machines import run_block
+from nodes import Site, until
 from restarts import restart_all
 
 from kit.paths import LAST_MODULE, MODULE
@@ -40,3 +41,29 @@ async def test_a_group_is_upgraded_and_goes_back(site: Site) -> None:
     assert await answer_to("ben", primary) == "refused"
     await holder.finishes()
     assert await answer_to("ben", primary) == "granted"
+
+
+@pytest.mark.thorough
+@pytest.mark.on_every_server
+async def test_a_lease_that_the_last_release_has_ended_does_not_return(site: Site) -> None:
+    server = await SingleServer(site, str(install(MODULE, site))).add_server()
+    await server.ask("CONFIG", "SET", "appendfsync", "everysec")
+    await server.ask("CONFIG", "REWRITE")
+    await server.ask("LOCK.ACQUIRE", LOCK, "anna", 600_000)
+
+    async def has_slot() -> bool:
+        return any(b"anna" in file.read_bytes() for file in server.server.folder.glob(".redislock-*"))
+
+    # After a clean stop, the file may say that it is not needed.
+    await until("the file has the lease", has_slot)
+    server.server.kill()
+    assert (await run_block(server, "maintenance", "Delete the lease file")).status == 0
+    install(LAST_MODULE, site)
+    await server.start()
+
+    await server.ask("LOCK.RELEASE", LOCK, "anna")
+    await server.stop()
+    install(MODULE, site)
+    await server.start()
+
+    assert await answer_to("ben", server) == "granted"

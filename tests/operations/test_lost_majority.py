@@ -93,22 +93,23 @@ async def test_a_survivor_that_goes_on_alone_waits_for_the_lost_leases_and_not_f
         assert await survivor.ask("LOCK.INFO", LOCK) is None
         assert await answer_to("ben", survivor) == "NOREPLICAS"
 
-        if site.server == "redis-6.2":
-            await survivor.stop()
-            survivor.edit("replicas 2", "quarantine yes replicas 0")
-            await asyncio.sleep(TTL / 1000)
-            await survivor.start()
-        else:
-            await machine.follow("Go on with one server")
-
         group.servers = [survivor]
         group.sentinels = []
-        await grants_only_after_a_quarantine(survivor)
+
+        if site.server == "redis-6.2":
+            await survivor.stop()
+            survivor.edit(" replicas 2", "")
+            await asyncio.sleep(TTL / 1000)
+            await survivor.start()
+            assert await answer_to("ben", survivor) == "granted"
+        else:
+            await machine.follow("Go on with one server")
+            await grants_only_after_a_quarantine(survivor)
 
         await survivor.stop()
         assert await machine.boot() == "", "the server still starts through start-wait.sh"
         assert not machine.is_sentinel_running()
-        await begins_a_quarantine(survivor)
+        assert await answer_to("carl", survivor) == "refused"
 
 
 @dataclass

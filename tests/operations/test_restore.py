@@ -51,6 +51,9 @@ async def starts_with_the_backup(server: Node) -> None:
     await server.start()
 
     assert await server.ask("GET", "customer") == "saved"
+
+    # A quarantine would hide whether the lock is there.
+    await server.ask("LOCK.QUARANTINE", "END")
     assert await server.ask("LOCK.ACQUIRE", "order", "ben", LONG_TTL) is None
 
 
@@ -159,3 +162,16 @@ async def test_a_restore_without_an_aof(site: Site) -> None:
     assert await run_commands(server, commands) == Outcome(0, f"{INSTALLED}\n")
 
     await starts_with_the_backup(server)
+
+
+async def test_a_long_lease_that_is_younger_than_the_backup_survives_a_restore(site: Site) -> None:
+    server = await stopped_server_with_a_backup(site)
+    await server.start()
+    token = await server.ask("LOCK.ACQUIRE", "report", "carl", LONG_TTL)
+    await server.stop()
+
+    await move_data_away(server)
+    await install_backup(server)
+    await starts_with_the_backup(server)
+
+    assert await server.ask("LOCK.RENEW", "report", "carl", LONG_TTL, "RECLAIM", token) == token
