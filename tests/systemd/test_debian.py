@@ -179,3 +179,27 @@ def test_debians_unit_loads_the_module_only_from_usr_lib(hosts: list[Host]) -> N
     configuration.write_text(usual)
     host.run(f"systemctl reset-failed; systemctl restart {unit}")
     assert int(host.run(f"{host.family}-cli LOCK.ACQUIRE job anna 1000")) > 0
+
+
+def test_the_lease_file_works_in_debians_sandbox(hosts: list[Host]) -> None:
+    host = hosts[0]
+    unit = f"{host.family}-server"
+    manual.install_package(host)
+    host.append(manual.server_file(host), f"loadmodule {MODULE}\n")
+
+    def send(command: str) -> str:
+        return host.run(f"{host.family}-cli {command}")
+
+    host.run(f"systemctl start {unit}")
+    assert send("LOCK.ACQUIRE saved anna 600000").isdigit()
+
+    host.run(f"systemctl restart {unit}")
+    token = send("LOCK.ACQUIRE unsaved ben 600000")
+    assert token.isdigit(), "a clean restart has begun a quarantine"
+
+    lease_file = host.file(f"/var/lib/{host.family}/.redislock-6379.leases.rdb")
+    eventually("the lease is on disk", lambda: b"unsaved" in lease_file.read_bytes())
+    host.run(f"systemctl kill --signal KILL {unit}; systemctl restart {unit}")
+
+    assert send("LOCK.ACQUIRE other carl 1000").startswith("QUARANTINE")
+    assert send(f"LOCK.RENEW unsaved ben 600000 RECLAIM {token}") == token
