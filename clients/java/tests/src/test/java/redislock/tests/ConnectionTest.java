@@ -153,6 +153,7 @@ class ConnectionTest extends Fixture {
         server.kill();
         sentinel.call("SENTINEL SET main down-after-milliseconds 1000 failover-timeout 5000");
         until(() -> sentinel.log().contains("+switch-master")); // before that, Sentinel ends the replica's clients
+        replica.call("LOCK.QUARANTINE END");
         replica.awaitWaiters("k", 1);
         first.close();
         second.get().close();

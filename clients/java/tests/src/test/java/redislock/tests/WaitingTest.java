@@ -47,18 +47,21 @@ class WaitingTest extends Fixture {
 
     @Test
     void waitersKeepTheirOrderWhenTheServerForgetsThem() throws Exception {
-        Lease holder = locks.acquire("k");
+        // By default, the change of roles below would stop all grants for 30 seconds.
+        Server forgetful = keep(new Server(Server.MODULE + " quarantine no"));
+        Locks own = connect(forgetful.url());
+        Lease holder = own.acquire("k");
 
         // Requests that are under way at the same time have no order, so these come one after the other.
         var waiters = new ArrayList<CompletableFuture<Lease>>();
         while (waiters.size() < 20) {
-            waiters.add(locks.acquireAsync("k"));
-            server.awaitWaiters("k", waiters.size());
+            waiters.add(own.acquireAsync("k"));
+            forgetful.awaitWaiters("k", waiters.size());
         }
 
         // A replica sends its waiters away. This one is a primary again before it has lost its lock.
         var primary = keep(new Server(Server.MODULE));
-        try (var admin = new Jedis("127.0.0.1", server.port, 60_000)) {
+        try (var admin = new Jedis("127.0.0.1", forgetful.port, 60_000)) {
             admin.sendCommand(Command.MULTI);
             admin.sendCommand(Command.CONFIG, "RESETSTAT");
             admin.sendCommand(Command.REPLICAOF, "127.0.0.1", Integer.toString(primary.port));
@@ -66,8 +69,8 @@ class WaitingTest extends Fixture {
             admin.sendCommand(Command.EXEC);
         }
 
-        until(() -> server.says("INFO commandstats", "lock.reenter"));
-        server.awaitWaiters("k", 20);
+        until(() -> forgetful.says("INFO commandstats", "lock.reenter"));
+        forgetful.awaitWaiters("k", 20);
         holder.close();
         assertServedInOrder(waiters);
     }
