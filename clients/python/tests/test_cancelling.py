@@ -110,7 +110,7 @@ def test_a_second_cancellation_does_not_stop_the_cleanup(front: Front, one_serve
 
 
 def test_a_waiter_that_is_cancelled_while_it_queues_again_lets_the_next_one_ask(front: Front):
-    with Server(VERSIONS[0]) as server:
+    with Server(VERSIONS[0], settings=["quarantine", "no"]) as server:
         server.admin.execute_command("LOCK.ACQUIRE", KEY, "rival", 600_000)
         client = front.adopt(SlowClient(port=server.port))
         first = start_waiter(front, server, client)

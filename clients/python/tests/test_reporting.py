@@ -118,7 +118,7 @@ def test_a_hook_and_a_log_handler_that_block_or_fail_stop_no_renewal(front, one_
 @one_of_each
 @pytest.mark.slow
 def test_a_failing_renewal_and_a_wait_on_a_replica_are_logged(front, caplog):
-    with Server(VERSIONS[0]) as server:
+    with Server(VERSIONS[0], settings=["quarantine", "no"]) as server:
         lock = front.enter(front.lock(server.port, "held", ttl=6))
         server.admin.execute_command("REPLICAOF", "127.0.0.1", server.port)
         waiter = front.start(front.lock(server.port, "wanted", timeout=60, blocking_timeout=600).acquire)
