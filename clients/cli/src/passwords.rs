@@ -23,6 +23,7 @@ fn mask(message: String, argument: &str) -> String {
     }
 
     // A message may quote only the value of `--option=URL`, so this leaves out all up to the scheme's end.
+    // The library needs a scheme, and any will do.
     let url = format!("://{rest}");
     let masked = without_password(&format!("redis{url}"));
     let masked = masked.trim_start_matches("redis");

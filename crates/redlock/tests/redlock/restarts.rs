@@ -157,7 +157,7 @@ async fn fill_the_pool(redlock: &Redlock, servers: &[Server]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn one_renewal_brings_a_holder_back_although_the_restart_has_closed_its_idle_connections() {
-    let servers = start::<3>();
+    let servers = start_without_quarantine::<3>();
     let redlock = redlock(&servers);
     fill_the_pool(&redlock, &servers).await;
 

@@ -49,6 +49,11 @@ pub(crate) fn start<const N: usize>() -> [Server; N] {
     start_with(|builder| builder)
 }
 
+/// Starts nodes that forget their locks in a crash, and grant again at once.
+pub(crate) fn start_without_quarantine<const N: usize>() -> [Server; N] {
+    start_with(|builder| builder.module_args(["quarantine", "no"]))
+}
+
 /// Starts nodes for [`requested_ttls`].
 pub(crate) fn start_with_command_log<const N: usize>() -> [Server; N] {
     start_with(|builder| builder.config("slowlog-log-slower-than", 0).config("slowlog-max-len", 100_000))

@@ -78,7 +78,7 @@ async fn positions_outlast_broken_and_silent_connections() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_ask_again_after_a_restart() {
-    let server = server();
+    let server = without_quarantine().start();
     held_by_a_rival(&server);
     let tasks = five_in_order(&locker([&server]), &server);
 
