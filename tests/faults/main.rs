@@ -141,6 +141,13 @@ mod planted {
 
     #[test]
     #[ignore = "needs `make variants`"]
+    fn long_leases_are_not_restored() {
+        let kinds = &[Kind::KillPrimary];
+        plant("long_leases_are_not_restored", World { kinds, ..world::default_settings_with_long_leases() });
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
     fn sparing_needs_no_acknowledgement() {
         let kinds = &[Kind::PromoteSpared];
         let promises = Promises { tokens_rise: false, ..world::replicas_only_one_spared().promises };
