@@ -96,7 +96,7 @@ fn own_version() -> u32 {
     parts.fold(0, |version, part| version * 100 + part.parse::<u32>().unwrap_or(0))
 }
 
-/// Turns 901 into `0.9.1`.
+/// Turns 907 into `0.9.7`.
 fn format_version(version: u32) -> String {
     format!("{}.{}.{}", version / 10_000, version / 100 % 100, version % 100)
 }

@@ -168,7 +168,7 @@ impl Facts {
         !is_old && self.setting_number("io-threads") > Some(1)
     }
 
-    /// The module's version as INFO shows it: 100 is 0.1.0. `None` if the module is not loaded.
+    /// The module's version as INFO shows it: 907 is 0.9.7. `None` if the module is not loaded.
     pub(super) fn module_version(&self) -> Option<u32> {
         let version = self.info("module:lock").split(',').find_map(|field| field.strip_prefix("ver="));
         version.and_then(|version| version.parse().ok())
