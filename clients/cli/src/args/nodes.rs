@@ -1,5 +1,7 @@
 //! Parses the nodes that the user has named with `--node` or REDISLOCK_NODES.
 
+use redislock_client::without_password;
+
 use crate::exit::{Failure, USAGE};
 
 pub(crate) const DEFAULT: &str = "redis://127.0.0.1:6379";
@@ -39,7 +41,10 @@ fn parse(values: &[String], source: Source) -> Result<Vec<String>, String> {
     }
 
     if let Some(url) = urls.iter().find(|url| has_comma_in_login(url)) {
-        return Err(format!("the login of {:?} has a comma: percent-encode it as %2C", without_login(url)));
+        return Err(format!(
+            "the login of {:?} has a comma: percent-encode it as %2C",
+            without_password(url)
+        ));
     }
 
     Ok(urls)
@@ -53,16 +58,6 @@ fn has_comma_in_login(url: &str) -> bool {
 /// Whether a value names no node.
 pub(crate) fn is_empty(value: &str) -> bool {
     redislock_client::node_urls(value).is_ok_and(|urls| urls.is_empty())
-}
-
-/// The URL for an error message. Its query is removed, too, since that can contain a password.
-fn without_login(url: &str) -> String {
-    let url = url.split('?').next().unwrap_or_default();
-
-    match (url.find("://"), url.rfind('@')) {
-        (Some(scheme), Some(at)) => format!("{}{}", &url[..scheme + 3], &url[at + 1..]),
-        _ => url.to_owned(),
-    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod json;
 mod kept_by_majority;
 mod labels;
 mod messages;
+mod misplaced_urls;
 mod mistakes;
 mod orphans;
 mod outages;
