@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use redislock_client::slot_of;
+
 use crate::client::redis::aio::MultiplexedConnection;
 use crate::client::redis::{Value, cmd};
 use crate::client::{Owner, redis};
@@ -48,7 +50,7 @@ fn key_served_by(server: &Facts) -> String {
     let slots = first_slots(&server.cluster_nodes).unwrap_or(0..=SLOTS);
     let mut keys = (0..u32::MAX).map(|number| format!("redislock:doctor:{number}"));
 
-    keys.find(|key| slots.contains(&slot_of(key))).unwrap_or_default()
+    keys.find(|key| slots.contains(&slot_of(key.as_bytes()))).unwrap_or_default()
 }
 
 /// The first range of slots that CLUSTER NODES shows for the server itself.
@@ -60,20 +62,6 @@ fn first_slots(cluster_nodes: &str) -> Option<RangeInclusive<u16>> {
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-/// CRC-16/XMODEM, as a cluster computes it for a key without a hash tag.
-fn slot_of(key: &str) -> u16 {
-    let mut crc = 0u16;
-
-    for byte in key.bytes() {
-        crc ^= u16::from(byte) << 8;
-        for _ in 0..8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-        }
-    }
-
-    crc % SLOTS
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,7 +71,6 @@ mod tests {
         let cluster_nodes = "a 10.0.0.1:1@2 master - 0 0 1 connected 0-76\nb 10.0.0.2:1@2 myself,master - 0 0 2 connected 77 90-99";
         let server = Facts { cluster_nodes: cluster_nodes.into(), ..Facts::default() };
 
-        assert_eq!(slot_of("foo"), 12_182);
-        assert_eq!(slot_of(&key_served_by(&server)), 77);
+        assert_eq!(slot_of(key_served_by(&server).as_bytes()), 77);
     }
 }

@@ -24,7 +24,7 @@ fn replicas_are_checked_under_their_announced_host_names() {
     let member = |port: &Port| -> Builder {
         good(version)
             .cluster()
-            .module_args(["replicas", "1", "quarantine-time", "30000"])
+            .module_args(["replicas", "1"])
             .config("tls-port", port.number)
             .config("tls-cert-file", certificate.display())
             .config("tls-key-file", key.display())

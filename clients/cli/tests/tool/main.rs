@@ -5,6 +5,7 @@ mod certificate_files;
 mod chosen_owners;
 mod cron;
 mod doctor;
+mod doctor_defaults;
 mod doctor_groups;
 mod doctor_over_tls;
 mod grace;

@@ -1,0 +1,81 @@
+//! `redislock doctor` and the module's default protection: the quarantine after a crash, and the lease file.
+
+use redislock_testkit::{Builder, Version, follow, on_every_server};
+
+use crate::support::diagnosis::*;
+use crate::support::*;
+
+fn without_aof(version: Version) -> Builder {
+    good(version).config("appendonly", "no")
+}
+
+#[test]
+fn a_server_without_an_aof_passes_also_with_long_leases() {
+    on_every_server(|version| {
+        let server = without_aof(version).start();
+        server.connect().run("LOCK.ACQUIRE long A 600000").int();
+
+        for options in [&[][..], &["--ttl", "24h"]] {
+            let found = doctor(&[&server.url()], options);
+
+            assert_eq!((found.status, found.rules()), (0, vec![]), "{}", found.remarks);
+        }
+    });
+}
+
+/// `quarantine yes` is for a directory that may be lost, and the long leases with it.
+#[test]
+fn the_recommended_redlock_node_passes_with_advice_on_long_leases() {
+    let settings = ["quarantine", "yes", "quarantine-time", "30000"];
+    let server = without_aof(Version::first()).module_args(settings).start();
+    server.connect().run("LOCK.QUARANTINE END").int();
+    is_well(&[&server.url()]);
+
+    let found = doctor(&[&server.url()], &["--ttl", "10m"]);
+
+    assert_eq!((found.status, found.rules()), (0, vec!["short-quarantine"]));
+}
+
+#[test]
+fn a_lease_file_that_can_not_be_opened_is_a_danger() {
+    on_every_server(|version| {
+        let server = without_aof(version).start();
+        let file = server.dir().join(format!(".redislock-{}.leases.rdb", server.port()));
+
+        // Not even root can open a directory for writing.
+        server.kill9();
+        let _ = std::fs::remove_file(&file);
+        std::fs::create_dir(&file).unwrap();
+        server.restart();
+        server.connect().run("LOCK.QUARANTINE END");
+
+        let found = doctor(&[&server.url()], &[]);
+        assert_eq!((found.status, found.rules()), (1, vec!["lease-file"]));
+        passes_the_probe(&[&server.url()]);
+    });
+}
+
+#[test]
+fn a_primary_with_replicas_is_advised_the_setting_replicas() {
+    let [primary, replica] = [(); 2].map(|()| without_aof(Version::first()).start());
+    follow(&replica, &primary);
+
+    // This does not stop an old primary in time.
+    primary.connect().run("CONFIG SET min-replicas-to-write 1").assert_ok();
+    wait_until("the replica counts", || primary.info("min_slaves_good_slaves") == "1");
+
+    let found = doctor(&[&primary.url()], &["--ttl", "10m"]);
+    assert_eq!((found.status, found.rules()), (1, vec!["replicas"]));
+    assert!(found.says("why", "the setting `replicas 1`"), "{:?}", found.findings);
+}
+
+#[test]
+fn a_replica_without_a_quarantine_is_a_danger() {
+    let primary = without_aof(Version::first()).start();
+    let replica = good(Version::first()).module_args(["quarantine", "no"]).start();
+    follow(&replica, &primary);
+
+    let found = doctor(&[&primary.url()], &[]);
+
+    assert!(found.rules().contains(&"settings"), "{:?}", found.findings);
+}
