@@ -86,7 +86,10 @@ def group(request: pytest.FixtureRequest) -> Iterator[Group]:
 
     with ExitStack() as servers:
         primary = servers.enter_context(Server(version, config=users))
-        replica = servers.enter_context(Server(version, config=f"{users}\nreplicaof 127.0.0.1 {primary.port}"))
+
+        # The quarantine after its promotion must end within the CLI's default wait.
+        replica_lines = f"{users}\nreplicaof 127.0.0.1 {primary.port}"
+        replica = servers.enter_context(Server(version, config=replica_lines, settings=["quarantine-time", 1000]))
         until(lambda: replica.info()["master_link_status"] == "up", "the replica syncs")
 
         lines = [SENTINEL_ADMIN.line, f"sentinel monitor locks 127.0.0.1 {primary.port} 1", printed_user("finder").line]
