@@ -203,6 +203,15 @@ def test_it_refuses_every_start_that_would_ignore_the_dump_unasked(container: Co
         assert "would erase the data in /data/dump.rdb" in container.refusal(container.entrypoint + arguments)
 
 
+def test_the_module_protects_the_dump_from_an_option(container: Container) -> None:
+    save_a_customer(container, [])
+
+    assert "CONFIG SET appendonly yes" in container.refusal([*container.entrypoint, "--appendonly", "yes"])
+
+    with container.started([*container.entrypoint, "--appendonly", "no"]):
+        assert container.call("GET", "customer") == "1"
+
+
 def test_it_starts_beside_a_dump_that_is_not_in_danger(container: Container) -> None:
     save_a_customer(container, [])
     container.write("/data/off.conf", "AppendOnly no\n")
@@ -219,7 +228,6 @@ def test_it_starts_beside_a_dump_that_is_not_in_danger(container: Container) -> 
 
     assert finds_the_customer("--include", "/data/off.conf")
     assert finds_the_customer("/data/own.conf")
-    assert not finds_the_customer("--appendonly", "yes")
     assert not finds_the_customer("--replicaof", "127.0.0.1", "1")
     assert not finds_the_customer("--dir", "/tmp")
     assert not finds_the_customer("--dbfilename", "other.rdb")
