@@ -100,6 +100,23 @@ fn an_unusable_file_causes_a_quarantine_and_is_written_as_soon_as_that_is_possib
 }
 
 #[test]
+fn a_file_that_is_deleted_is_written_again_at_the_next_grant() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        server.connect().run("LOCK.ACQUIRE before anna 600000").int();
+        until_slots(&server, 1);
+
+        fs::remove_file(server.lease_file()).unwrap();
+        server.connect().run("LOCK.ACQUIRE after anna 600000").int();
+        until_slots(&server, 2);
+
+        crash(&server);
+        assert_pauses(&server);
+        assert_eq!(["before", "after"].map(|key| holders(&mut server.connect(), key).len()), [1, 1]);
+    });
+}
+
+#[test]
 fn servers_can_share_a_folder() {
     on_every_server(|version| {
         let one = Server::start(version);

@@ -1,12 +1,12 @@
 //! Which promotions have a quarantine, and when a primary tells its replicas of one.
 
 use super::support::{
-    assert_grants, assert_pauses, crash, fail_over, pair, pause, until_logged, without_pings,
+    assert_grants, assert_pauses, crash, fail_over, pair, pause, until_logged, until_slots, without_pings,
 };
 use crate::support::group::{fail_over_in_cluster, until_field};
-use crate::support::{TIMEOUT, command_calls, let_tick_pass};
+use crate::support::{TIMEOUT, command_calls, let_tick_pass, pipeline};
 use redislock_testkit::{
-    Cluster, Port, Proxy, Server, eventually, follow, on_every_server, promote, wait_in_sync,
+    Cluster, Fsync, Holder, Port, Proxy, Server, eventually, follow, on_every_server, promote, wait_in_sync,
 };
 
 #[test]
@@ -85,6 +85,26 @@ fn a_crash_after_a_failover_pauses_for_the_leases_of_the_previous_primary() {
         other.connect().run("CONFIG REWRITE").assert_ok();
         crash(&other);
         assert_pauses(&other);
+    });
+}
+
+/// A replica's AOF has its old data until the rewrite that follows a full sync has ended.
+#[test]
+fn a_crash_after_a_full_sync_does_not_trust_the_aof() {
+    on_every_server(|version| {
+        let builder = without_pings(version).aof(Fsync::Always).config("repl-diskless-load", "swapdb");
+        let (one, other) = (builder.clone().start(), builder.start());
+        one.connect().run("LOCK.ACQUIRE long anna 600000").int();
+        pipeline(&mut other.connect(), &["SET old value", "CONFIG SET rdb-key-save-delay 3000000"]);
+
+        follow(&other, &one);
+        fail_over(&one, &other);
+        other.connect().run("LOCK.ACQUIRE short anna 30000").int();
+        until_slots(&other, 1);
+
+        crash(&other);
+        assert_pauses(&other);
+        assert_eq!(Holder::of(&mut other.connect(), "long").owner, b"anna");
     });
 }
 
