@@ -1,4 +1,4 @@
-//! Tells the engine about closed connections: their SESSION leases end, and the mailboxes that they have read expire soon.
+//! Tells the arbiter about closed connections: their SESSION leases end, and the mailboxes that they have read expire soon.
 //!
 //! Most servers report each closed connection. Where that report is [not safe](crate::server::client_events), the module
 //! remembers the connections that have used SESSION or a mailbox, and checks a few of them at a time, in turn.
@@ -37,7 +37,7 @@ pub(crate) fn report(id: u64) {
     }
 }
 
-/// Makes sure that the engine hears when the caller's connection closes.
+/// Makes sure that the arbiter hears when the caller's connection closes.
 pub(crate) fn watch(ctx: &Ctx) {
     if !client_events::are_safe()
         && let Some(id) = ctx.connection()

@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use redislock_core::record::{Timing, decode_record, encode_record};
-use redislock_core::{Applied, Change, Engine, Millis, Offset};
+use redislock_core::{Applied, Arbiter, Change, Millis, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(record) = decode_record(bytes, Offset(0)) else { return };
@@ -18,14 +18,18 @@ fuzz_target!(|bytes: &[u8]| {
         encode_record(&mut again, &arrived, Offset(0));
         assert!(decode_record(&again, Offset(0)).is_ok());
     }
-    let mut engine = Engine::new(0);
-    match (record.change, engine.apply(None, &record)) {
+    let mut arbiter = Arbiter::new(0);
+    match (record.change, arbiter.apply(None, &record)) {
         (Change::Set(lease), Applied::Created(mut lock)) => {
             assert_eq!(lock.get(record.owner), Some(lease));
-            assert_eq!(engine.apply(Some(&mut lock), &record), Applied::Changed, "a record that comes twice");
+            assert_eq!(
+                arbiter.apply(Some(&mut lock), &record),
+                Applied::Changed,
+                "a record that comes twice"
+            );
         }
         (Change::Removed, Applied::Changed) => {}
         (change, applied) => panic!("{change:?} has made {applied:?}"),
     }
-    assert!(engine.counter.last() >= record.counter);
+    assert!(arbiter.counter.last() >= record.counter);
 });

@@ -1,4 +1,4 @@
-//! Sequences of requests, events and time: the engine does what its naive model does.
+//! Sequences of requests, events and time: the arbiter does what its naive model does.
 //!
 //! With the environment variable `STEPS` set, the steps of each input are printed.
 #![no_main]

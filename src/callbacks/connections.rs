@@ -19,16 +19,16 @@ pub(super) fn answer(ctx: &ReadCtx, client: BlockedId) -> bool {
 
     match answer {
         PendingReply::Completion(completion) => {
-            state.engine.show_outcome(&completion.outcome);
+            state.arbiter.show_outcome(&completion.outcome);
             reply::completion(ctx, &completion);
         }
         PendingReply::Ready { reply, .. } => reply::send(ctx, reply),
         PendingReply::Read(read) => {
             let now = clock().now();
-            reply::send(ctx, mailboxes::answer(ctx, &mut state.engine, read, now));
+            reply::send(ctx, mailboxes::answer(ctx, &mut state.arbiter, read, now));
 
             // The read may have found a grant that must be undone.
-            if state.engine.has_work(now) {
+            if state.arbiter.has_work(now) {
                 timers().drain_before_sleep();
             }
         }

@@ -13,7 +13,7 @@ use std::ffi::CStr;
 
 /// Puts the setting into force.
 pub(super) fn configure(state: &mut State) {
-    state.engine.set_retired(RETIRE.is_on());
+    state.arbiter.set_retired(RETIRE.is_on());
 
     if RETIRE.is_on() {
         timers().drain_before_sleep();

@@ -1,6 +1,6 @@
 //! The core's snapshot tests ("stories"), played on real servers.
 //!
-//! They are in `crates/core/stories`, and `crates/core/src/engine/tests/story.rs` describes their format. The clock of
+//! They are in `crates/core/stories`, and `crates/core/src/arbiter/tests/story.rs` describes their format. The clock of
 //! a real server can't be stopped, so a millisecond of a story is a minute here. Stories that move the clock, or that
 //! inspect the core's private state, run only in the core.
 

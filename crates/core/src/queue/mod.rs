@@ -1,6 +1,6 @@
 //! The waiters of all keys: one first-in, first-out queue for each key.
 //!
-//! This folder only stores who waits. The engine decides who is granted. Read `waiter.rs` first, and then `queues.rs`.
+//! This folder only stores who waits. The arbiter decides who is granted. Read `waiter.rs` first, and then `queues.rs`.
 //! Every operation takes logarithmic time, and all memory is freed when the waiters leave.
 
 #[cfg(test)]

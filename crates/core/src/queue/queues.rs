@@ -21,11 +21,11 @@ pub(super) struct Queue {
     pub(super) waiters: BTreeSet<Position>,
     /// The waiters whose owners also wait for other keys.
     pub(super) waiting_elsewhere: BTreeSet<Arrival>,
-    /// Set while the engine must examine the queue. Later marks have higher numbers.
+    /// Set while the arbiter must examine the queue. Later marks have higher numbers.
     pub(super) mark: Option<u64>,
     /// While it is marked: since when its first waiter may have been grantable.
     pub(super) ready_since: Millis,
-    /// When the engine must examine the queue even without a mark. Usually the next lease of the lock expires then.
+    /// When the arbiter must examine the queue even without a mark. Usually the next lease of the lock expires then.
     pub(super) due: Option<Millis>,
     /// Who holds the lock. This may be out of date while the queue is marked.
     pub(super) holders: Holders,
@@ -119,7 +119,7 @@ impl Queues {
     }
 
     /// The first holders of a key with waiters, for a command that can't open the key.
-    /// [`Engine::copy_holders`](crate::Engine::copy_holders) turns these copies on.
+    /// [`Arbiter::copy_holders`](crate::Arbiter::copy_holders) turns these copies on.
     pub fn lock_copy(&self, key: Key<'_>) -> Option<&Lock> {
         self.all[&self.queue_of(key)?].lock_copy.as_deref()
     }

@@ -1,0 +1,45 @@
+//! Carries out requests, and hands locks off to waiters.
+//!
+//! [`Arbiter`] (`state.rs`) has all state that is not stored in keys. A [`Transaction`] (`transaction.rs`) combines it
+//! with the keys and the time. The other files each add the methods for one job to these two types.
+//!
+//! Read `transaction.rs` first. Then follow a request through `acquire.rs`, `admission.rs` and `grant.rs`, and a
+//! release through `holder.rs` and `hand_off.rs`.
+
+mod acquire;
+mod admission;
+mod apply;
+mod capacity;
+mod deferred;
+mod events;
+mod grant;
+mod hand_off;
+mod holder;
+mod long_leases;
+mod pending;
+mod prolong;
+mod prolongations;
+mod provisional;
+mod reads;
+mod renewal;
+mod report;
+mod restore;
+mod state;
+mod timeouts;
+mod transaction;
+mod unshown;
+
+#[cfg(any(test, feature = "model"))]
+mod tests;
+
+pub use apply::Applied;
+pub use events::{DeferredEvent, Shortening};
+pub use pending::PendingChanges;
+pub use prolongations::Prolongation;
+pub use provisional::{Acquired, Provisional};
+pub use reads::{Delivery, DeliveryItem, LeaseLookup};
+pub use restore::preview_restore;
+pub use state::{Arbiter, Stats};
+#[cfg(any(test, feature = "model"))]
+pub use tests::Scenario;
+pub use transaction::Transaction;
