@@ -44,6 +44,7 @@ def test_a_promoted_replica_goes_by_its_own_setting(mixed_first, settings):
         replica.replicaof("127.0.0.1", port_of(mixed_first))
         until(lambda: replica.exists("promoted"))
         replica.replicaof("NO", "ONE")
+        replica.execute_command("LOCK.QUARANTINE", "END")
         if settings:
             assert replica.execute_command("LOCK.ACQUIRE", "promoted", "new", 1000) is None
         else:
