@@ -2,10 +2,13 @@
 
 import asyncio
 import gc
+import os
 import subprocess
 import threading
 import time
+import weakref
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -47,7 +50,7 @@ def blocking(call: Callable[[], object]) -> Callable[[], Awaitable[None]]:
 
 
 def stand_ins() -> set[threading.Thread]:
-    return {thread for thread in threading.enumerate() if thread.name == "redislock-stand-in"}
+    return {thread for thread in threading.enumerate() if thread.name.startswith("redislock-stand-in")}
 
 
 @asyncio_clients
@@ -115,7 +118,8 @@ def test_the_thread_follows_a_failover_by_sentinel(front: Front) -> None:
             def fail_over() -> None:
                 until(new.admin.dbsize)
                 watch.call("SENTINEL", "FAILOVER", "orders")
-                until(lambda: new.admin.info("replication")["role"] == "master")
+                # The promotion closes the connections to the new primary, so ask the sentinel.
+                until(lambda: int(watch.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "orders")[1]) == new.port)
                 old.kill()
 
                 new.admin.config_resetstat()
@@ -154,6 +158,24 @@ def test_a_lock_that_outlives_run_until_complete_is_renewed(front: Front, one_se
     front.leave(lock)
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_held_lock_keeps_a_loop_that_the_program_has_dropped(one_server: Server) -> None:
+    client = redislock.asyncio.Redis(port=one_server.port)
+    lock = client.lock(KEY, ttl=TTL)
+
+    async def use(call: Callable[[], Awaitable[object]]) -> None:
+        await call()
+        await client.aclose()
+
+    asyncio.new_event_loop().run_until_complete(use(lock.acquire))
+    # After its use in another loop, the client does not refer to the first one.
+    asyncio.run(use(lock.locked))
+    gc.collect()
+
+    outlast_the_lease(lock)
+    asyncio.run(use(lock.release))
+
+
 @one_client
 def test_the_lock_of_a_task_that_is_left_in_a_stopped_loop_expires(front: Front, one_server: Server) -> None:
     lock = front.lock(one_server.port, ttl=TTL)
@@ -164,20 +186,74 @@ def test_the_lock_of_a_task_that_is_left_in_a_stopped_loop_expires(front: Front,
 
 
 def test_a_lock_expires_and_the_thread_ends_after_its_loop(one_server: Server) -> None:
-    earlier = stand_ins()
+    until(lambda: not stand_ins())
 
     async def main() -> Any:
         async with redislock.asyncio.Redis(port=one_server.port) as client:
             lock = client.lock(KEY, ttl=TTL)
             assert await lock.acquire()
-            assert len(stand_ins() - earlier) == 1
+            assert len(stand_ins()) == 1
             return lock
 
     lock = asyncio.run(main())
 
     until(lambda: not one_server.holders(KEY))
     assert lock.lost
-    assert not stand_ins() - earlier
+    assert not stand_ins()
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.parametrize("closes", [True, False], ids=["closed", "dropped"])
+def test_a_loop_for_each_call_leaves_no_threads_or_descriptors(one_server: Server, closes: bool) -> None:
+    async def call() -> None:
+        async with redislock.asyncio.Redis(port=one_server.port) as client, client.lock(KEY):
+            pass
+
+    until(lambda: not stand_ins())
+    gc.collect()
+    descriptors = len(os.listdir("/dev/fd"))
+    loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
+
+    for _ in range(50):
+        loop = asyncio.new_event_loop()
+        loops.add(loop)
+        loop.run_until_complete(call())
+        if closes:
+            loop.close()
+        del loop
+
+    # A thread that is just ending may overlap with the next one.
+    assert len(stand_ins()) <= 2
+    until(lambda: not stand_ins())
+
+    gc.collect()
+    assert not loops
+    assert len(os.listdir("/dev/fd")) <= descriptors
+
+
+@one_client
+def test_the_locks_of_a_busy_loop_share_a_thread_that_ends_after_them(front: Front, one_server: Server) -> None:
+    lock = front.lock(one_server.port)
+    seen: set[threading.Thread] = set()
+
+    for _ in range(200):
+        front.do(front.inside(lock, lambda: seen.update(stand_ins())))
+
+    assert 0 < len(seen) < 20
+    until(lambda: not stand_ins())
+
+    next_lock = front.lock(one_server.port, ttl=TTL)
+    front.do(front.inside(next_lock, partial(outlast_the_lease, next_lock)))
+
+
+def test_loops_that_stand_still_together_all_keep_their_locks(one_server: Server) -> None:
+    async def work(key: str) -> None:
+        async with redislock.asyncio.Redis(port=one_server.port) as client, client.lock(key, ttl=TTL) as lock:
+            gc.collect()
+            outlast_the_lease(lock)
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(asyncio.run, [work(f"orders:{number}") for number in range(3)]))
 
 
 @one_client
