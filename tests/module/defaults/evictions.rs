@@ -18,7 +18,8 @@ fn evict_before(server: &Server, command: &str) {
 
     let used =
         info_number(&mut client, "used_memory") - info_number(&mut client, "mem_not_counted_for_evict");
-    send_at_once(&mut client, &[&format!("CONFIG SET maxmemory {}", used - 100_000), command]);
+    let lower_limit = format!("CONFIG SET maxmemory {}", used - 100_000);
+    send_at_once(&mut client, &[lower_limit.as_str(), command]);
 
     // After SHUTDOWN, the connection closes.
     _ = client.try_read();
