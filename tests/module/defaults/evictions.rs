@@ -77,6 +77,8 @@ fn evicted_locks_that_are_written_back_cost_no_pause() {
         let (primary, replica) = pair(&evicting(without_pings(version)).aof(Fsync::EverySec));
 
         evict_before(&primary, "CONFIG SET maxmemory 1gb");
+        // A parked lock returns to its key at a later tick, which it can't while the shutdown pauses writes.
+        eventually(TIMEOUT, || primary.connect().run("DBSIZE").int().try_into() == Ok(LOCKS));
         eventually(TIMEOUT, || primary.info("lock_unrestored") == "0");
         assert!(info_number(&mut primary.connect(), "lock_restored") > 0);
 
