@@ -82,7 +82,8 @@ export const ioredis5: Library = {
     return { client, close: () => client.disconnect() };
   },
   async openSentinel(port) {
-    const client = quiet(new Redis5.default(ioredisSentinel(port)));
+    // The README advises against the detector for this version.
+    const client = quiet(new Redis5.default({ ...ioredisSentinel(port), failoverDetector: false }));
     await client.ping();
     return { client, close: () => client.disconnect() };
   },

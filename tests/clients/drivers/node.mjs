@@ -37,7 +37,8 @@ async function openIoredis(addresses, options) {
   const name = named("sentinel", options);
   const sentinelLogin = loginNamed("sentinel_login", options);
   const sentinelSettings = {
-    failoverDetector: !options.includes("defaults"),
+    // The README advises against it for version 5.
+    failoverDetector: !options.includes("defaults") && process.argv[2] !== "ioredis-5",
     sentinelUsername: sentinelLogin?.username,
     sentinelPassword: sentinelLogin?.password,
     ...loginNamed("login", options),
