@@ -82,6 +82,8 @@ def test_a_primary_of_this_machine_feeds_it(tmp_path: Path) -> None:
             replica.call("REPLICAOF", "NO", "ONE")
             assert replica.call("LOCK.RENEW", "dumped", "anna", LONG) == dumped
             assert replica.call("LOCK.RENEW", "streamed", "ben", LONG) == streamed
+
+            replica.call("LOCK.QUARANTINE", "END")
             assert replica.call("LOCK.ACQUIRE", "streamed", "cleo", LONG) is None
 
 
