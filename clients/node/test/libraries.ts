@@ -82,8 +82,7 @@ export const ioredis5: Library = {
     return { client, close: () => client.disconnect() };
   },
   async openSentinel(port) {
-    // The README advises against the detector for this version.
-    const client = quiet(new Redis5.default({ ...ioredisSentinel(port), failoverDetector: false }));
+    const client = quiet(new Redis5.default(ioredisSentinel(port)));
     await client.ping();
     return { client, close: () => client.disconnect() };
   },

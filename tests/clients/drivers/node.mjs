@@ -37,7 +37,7 @@ async function openIoredis(addresses, options) {
   const name = named("sentinel", options);
   const sentinelLogin = loginNamed("sentinel_login", options);
   const sentinelSettings = {
-    // The README advises against it for version 5.
+    // In version 5, it can close the client for good when the primary crashes.
     failoverDetector: !options.includes("defaults") && process.argv[2] !== "ioredis-5",
     sentinelUsername: sentinelLogin?.username,
     sentinelPassword: sentinelLogin?.password,
