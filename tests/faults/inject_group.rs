@@ -167,8 +167,11 @@ impl<'a> Injection<'a> {
 
     fn restart_from_old_rdb(&self) {
         let member = self.member_to_restart();
-        order(member, &["SAVE"]);
-        let rdb = fs::read(member.dir().join("dump.rdb")).ok();
+
+        // If SAVE fails, the file can be that of a full sync, with the deadlines of another wall clock. A start from it can
+        // drop a long lease and keep its receipt. The guarantee allows that loss, but the history checker can't see it.
+        let is_saved = order(member, &["SAVE"]).is_some_and(|reply| !reply.is_error());
+        let rdb = fs::read(member.dir().join("dump.rdb")).ok().filter(|_| is_saved);
 
         // In the worst case, another replica lags, and is promoted with the restarted server as its only follower.
         let is_worst_case = self.fault.pick(Choice::LaggingReplicas, 2) == 0;
