@@ -86,7 +86,7 @@ fn while_slots_migrate_and_keys_with_a_ttl_are_evicted() {
     check_briefly("migration+volatile");
 }
 
-/// With this seed, a renewal right after EXPIRE would make another application miss its keys on Valkey 9.1.0.
+/// With this seed, a renewal right after EXPIRE would often make another application miss its keys on a busy Valkey 9.1.0.
 #[test]
 fn beside_renewals_by_expire() {
     on_every_server(|version| {
