@@ -3,6 +3,7 @@
     <file>src</file>
     <file>tests</file>
     <file>../../tests/clients/drivers/php.php</file>
+    <file>../../tests/clients/drivers/php_signals.php</file>
     <file>../../benches/peers/php</file>
 
     <rule ref="PSR12"/>

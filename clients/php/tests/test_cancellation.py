@@ -43,6 +43,27 @@ def test_the_owner_of_an_unanswered_binding_is_released(stack: ExitStack, php: s
 
 
 @with_each_library
+def test_a_grant_is_released_if_a_handler_throws_at_its_reply(stack: ExitStack, php: str, library: str) -> None:
+    app = Application(stack, php, library, retry_for=60)
+    app.worker.run("""
+        $locks->holders('k');
+        pcntl_async_signals(true);
+        pcntl_signal(SIGALRM, fn () => throw new Exception('cancelled'))
+    """)
+
+    # The handler runs when the grant has come, and before the package has looked at it.
+    app.server.call("CLIENT", "PAUSE", 60_000, "WRITE")
+    app.worker.send("$lock = $locks->lock('k', 600); $lock->acquire(0)")
+    until(lambda: int(app.server.info()["blocked_clients"]))
+    app.worker.process.send_signal(signal.SIGALRM)
+    app.server.call("CLIENT", "UNPAUSE")
+
+    assert "cancelled" in app.worker.answer()["error"]
+    assert app.server.call("EXISTS", "k") == 0
+    assert app.releases_sent() == 1
+
+
+@with_each_library
 def test_a_wait_in_a_signal_handler_does_not_swallow_the_outer_grant(stack: ExitStack, php: str, library: str) -> None:
     app = Application(stack, php, library)
     for key in ("outer", "inner"):

@@ -17,6 +17,7 @@ use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
 
 require __DIR__ . '/../../../clients/php/tests/autoload.php';
+require __DIR__ . '/php_signals.php';
 
 /**
  * @param list<string> $words
@@ -225,7 +226,6 @@ function serveLock(mixed $orders, string $id, string $verb, Locks $locks, string
 }
 
 ini_set('default_socket_timeout', '3600');
-pcntl_async_signals(true);
 pcntl_sigprocmask(SIG_BLOCK, [SIGUSR1]);
 
 // The workers inherit the compiled classes.
@@ -242,12 +242,6 @@ while ($line = fgets(STDIN)) {
 
     if ($verb === 'connect') {
         answer($id, function () use (&$clients, $argv, $subject, $arguments): string {
-            // PHP 8.2 can crash if a signal handler throws amid a call's arguments. That is likely while a worker
-            // compiles classes and patterns, so the parent takes one lock first.
-            if ($clients === []) {
-                connect($argv[1], $subject)->lock('first:' . getmypid())->run(fn (): bool => true);
-            }
-
             $clients[$subject] = connect($argv[1], $subject, ...$arguments);
 
             return 'ok with=timeout,retry_for,owned,log,forever,symfony,db,prefix,resizable,takeover,login'
