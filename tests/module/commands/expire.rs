@@ -223,6 +223,34 @@ fn a_pause_of_writes_right_after_the_command_loses_no_renewal() {
     });
 }
 
+/// The renewal also opens the other key, which has expired by then. Some releases of Valkey would leave the client in the
+/// database of that `expired` event.
+#[test]
+fn the_caller_stays_in_its_database() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        let mut client = server.connect();
+        client.run("SET mine value").assert_ok();
+        client.run("LOCK.ACQUIRE k A 60000").int();
+
+        let replies = pipeline(
+            &mut client,
+            &[
+                "SELECT 1",
+                "LOCK.ACQUIRE other A 50",
+                "PEXPIRE other 20",
+                "DEBUG SLEEP 0.1",
+                "SELECT 0",
+                "EXPIRE k 3600",
+                "EXISTS mine",
+            ],
+        );
+
+        assert_eq!(replies.last().unwrap().int(), 1);
+        assert_lease(&mut client, "k", HOUR);
+    });
+}
+
 /// The server has replied 1 already, so the module can't refuse.
 #[test]
 fn a_primary_without_a_majority_renews_too() {

@@ -86,16 +86,6 @@ fn while_slots_migrate_and_keys_with_a_ttl_are_evicted() {
     check_briefly("migration+volatile");
 }
 
-/// With this seed, a renewal right after EXPIRE would often make another application miss its keys on a busy Valkey 9.1.0.
-#[test]
-fn beside_renewals_by_expire() {
-    on_every_server(|version| {
-        let case = Case::new(version, Mode::named("replicas"), 163_767_578, Length::Full);
-
-        run(&case).unwrap_or_else(|failure| panic!("{failure}"));
-    });
-}
-
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
