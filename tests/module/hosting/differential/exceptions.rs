@@ -65,6 +65,10 @@ pub(super) enum Exception {
     /// the elements (docs/versions.md). A pipeline of SET, XRANGE and KEYS shows that without the module. So the test leaves
     /// out the commands that reply in this way, and its scripts return a string instead of an array.
     DeferredArrayLength,
+
+    /// Valkey 8.1.0 to 8.1.3 can read freed memory when active expiry removes the last key with a TTL from a database, also
+    /// without the module (docs/versions.md, valkey-io/valkey#2257). So there, keys expire only when they are accessed.
+    ActiveExpiry,
 }
 
 impl Exception {
@@ -89,6 +93,7 @@ impl Exception {
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
             Self::StalledPipeline => is_early_valkey_9,
             Self::DeferredArrayLength => is_valkey && release == (9, 1) && has_threads,
+            Self::ActiveExpiry => is_valkey && release == (8, 1),
         }
     }
 }
