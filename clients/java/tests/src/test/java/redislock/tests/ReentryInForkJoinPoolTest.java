@@ -90,10 +90,11 @@ class ReentryInForkJoinPoolTest extends Fixture {
 
         Runnable update = () -> redis.set("count", Integer.toString(Integer.parseInt(redis.get("count")) + 1));
 
-        // The pool prefers the tasks that were started on the waiting thread.
+        // The pool prefers the tasks that were started on the waiting thread. It has 256 spare threads, and with more
+        // waiters than that, it would reject the holder's wait for Lettuce.
         List<CompletableFuture<Void>> tasks = CompletableFuture.supplyAsync(() -> Stream.generate(
                                 () -> runAsync(() -> hold(order, update)))
-                        .limit(400)
+                        .limit(200)
                         .toList())
                 .join();
 
