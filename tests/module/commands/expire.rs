@@ -214,9 +214,9 @@ fn a_pause_of_writes_right_after_the_command_loses_no_renewal() {
         pipeline(&mut client, &["EXPIRE k 3600", "CLIENT PAUSE 600000 WRITE"]);
         assert!(HOUR.contains(&Holder::of(&mut client, "k").ttl));
 
-        // A manual failover would happen in this pause. Older servers let the module write only after it, and on some
-        // releases of Valkey it must not write earlier.
-        if version.release() < (7, 2) || (version.is_valkey() && version.release() >= (8, 1)) {
+        // A manual failover would happen in this pause. Older servers let the module write only after it. On the
+        // releases of Valkey for which it warns of COPY, it must not write earlier.
+        if version.release() < (7, 2) || server.log().contains("COPY with DB") {
             client.run("CLIENT UNPAUSE").assert_ok();
         }
         eventually(TIMEOUT, || HOUR.contains(&Holder::of(&mut replica.connect(), "k").ttl));
