@@ -2,7 +2,15 @@
 import { AsyncResource } from "node:async_hooks";
 
 const NAME = "redislock";
-const atImport = new AsyncResource(NAME);
+
+/** Jest's `--detectOpenHandles` reports each live resource, unless it says that it keeps no process alive. */
+class UnrefResource extends AsyncResource {
+  hasRef(): boolean {
+    return false;
+  }
+}
+
+const atImport = new UnrefResource(NAME);
 
 /** Returns a function that runs `work` in the context of this call, whoever calls it later. */
 export function inThisContext<T>(work: () => T): () => T {

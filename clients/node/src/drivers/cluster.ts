@@ -10,6 +10,7 @@ const UNKNOWN: Home = {
   dialer() {
     throw new NoAnswerError("the cluster client does not know yet which node has the key");
   },
+  endpoint: () => undefined,
   onInterruption: ignore,
 };
 

@@ -15,6 +15,16 @@ export interface Socket {
 /** Opens a socket with the settings of the program's client. It calls `closed` when it ends, for whatever reason. */
 export type Dial = (database: number | undefined, closed: () => void) => Socket;
 
+/** What another thread needs to connect to a server. */
+export interface Endpoint {
+  /** The options of `net.connect` or `tls.connect`. */
+  socket: object;
+  isTls: boolean;
+  username?: string | null;
+  password?: string | null;
+  database?: number;
+}
+
 /** The program's connection to one primary: the only one, or that of one shard of a cluster. */
 export interface Home {
   /** Whether a command would be written at once, and not be kept in the library's offline queue. */
@@ -23,6 +33,8 @@ export interface Home {
   database(): number | undefined;
   /** The way to the server that the connection leads to now. It leads there even after a Sentinel failover. */
   dialer(): Dial;
+  /** The same way as plain data. Undefined if there is no connection, or the client does not show where it leads. */
+  endpoint(): Endpoint | undefined;
   /** Calls `listener` whenever the connection ends or can't be opened. The next one may lead to another server. */
   onInterruption(listener: (error?: unknown) => void): void;
 }

@@ -1,0 +1,132 @@
+/** The thread that renews for a blocked event loop does not disturb its process. */
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { after, before, describe, test } from "node:test";
+import { promisify } from "node:util";
+import { TTL } from "./blocking.js";
+import { type Server, start } from "./servers.js";
+
+const BLOCK = `Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${1.1 * TTL});`;
+const PERMISSION = process.allowedNodeEnvironmentFlags.has("--permission")
+  ? "--permission"
+  : "--experimental-permission";
+
+interface Launch {
+  /** The command, without the file of the program. */
+  command?: string[];
+  env?: Record<string, string>;
+}
+
+describe("the thread", { concurrency: 3 }, () => {
+  let server: Server;
+
+  before(async () => {
+    server = await start();
+  });
+  after(() => server.stop());
+
+  function write(name: string, code: string): string {
+    const path = resolve(mkdtempSync("program-"), name);
+    writeFileSync(path, code);
+    return path;
+  }
+
+  /** Runs a program that has `locks`, and closes its client. It must end by itself, and print no error. */
+  async function outputOf(work: string, { command = [process.execPath], env }: Launch = {}): Promise<string> {
+    const code = `
+      const { Redis } = require("ioredis");
+      const { Locks } = require("redislock-client");
+      const redis = new Redis(${server.port}, "127.0.0.1");
+      const locks = new Locks(redis, { ttl: ${TTL}, logger: { warn() {} } });
+      const key = "lock of " + process.pid;
+
+      (async () => { ${work} })().finally(() => redis.disconnect());`;
+
+    const [program, ...options] = command;
+    const settings = { env: { ...process.env, ...env }, timeout: 120_000 };
+    const { stdout, stderr } = await promisify(execFile)(program!, [...options, write("main.cjs", code)], settings);
+
+    assert.equal(stderr, "");
+    return stdout.trim();
+  }
+
+  test("does not keep a process alive that holds a lock", async () => {
+    const key = await outputOf("await locks.acquire(key); console.log(key);");
+
+    await server.until(key, (info) => info === null);
+  });
+
+  test("is started only for a renewed lock, ends when idle, and is started again", async () => {
+    const output = await outputOf(`
+      const threads = [];
+      process.on("worker", (worker) => threads.push(worker));
+
+      await locks.using(key, { renew: false }, () => {});
+      console.log(threads.length);
+
+      for (let count = 0; count < 100; count++) await locks.using(key, {}, () => {});
+      await new Promise((resolve) => threads[0].on("exit", resolve));
+      console.log(threads.length);
+
+      await locks.using(key, {}, () => { ${BLOCK} });
+      console.log(threads.length);`);
+
+    assert.equal(output, "0\n1\n2");
+  });
+
+  test("leaves nothing of the import that Jest would report as an open handle", async () => {
+    const watcher = `
+      globalThis.resources = [];
+      const init = (id, type, trigger, resource) => type === "redislock" && resources.push(resource);
+      globalThis.hook = require("async_hooks").createHook({ init }).enable();`;
+    const work = `
+      hook.disable();
+      await locks.using(key, {}, () => {});
+      console.log(resources.map((resource) => resource.hasRef?.() ?? true).join());`;
+
+    const command = [process.execPath, "--require", write("watcher.cjs", watcher)];
+    assert.equal(await outputOf(work, { command }), "false");
+  });
+
+  test("runs none of the program's preloads", async () => {
+    const log = write("log", "");
+    const code = `require("fs").appendFileSync(${JSON.stringify(log)}, require("worker_threads").threadId + " ");`;
+
+    await outputOf(`await locks.using(key, {}, () => { ${BLOCK} });`, {
+      command: [process.execPath, "--require", write("argument.cjs", code)],
+      env: { NODE_OPTIONS: `--require ${write("variable.cjs", code)}` },
+    });
+
+    assert.equal(readFileSync(log, "utf8"), "0 0 ");
+  });
+
+  test("works under a limit on address space", { skip: process.platform !== "linux" }, async () => {
+    // Otherwise each thread of the process reserves 64 MB at its first allocation, whenever that is.
+    const env = { MALLOC_ARENA_MAX: "1" };
+    const status = await outputOf(
+      `await locks.holders(key); console.log(require("fs").readFileSync("/proc/self/status", "utf8"));`,
+      { env },
+    );
+    const kilobytes = Number(/VmPeak:\s*(\d+)/.exec(status)![1]) + 100_000;
+
+    const command = ["sh", "-c", `ulimit -v ${kilobytes} && exec "$0" "$1"`, process.execPath];
+    await outputOf(`await locks.using(key, {}, () => { ${BLOCK} });`, { command, env });
+  });
+
+  test("may be forbidden, and the event loop then renews alone", async () => {
+    const network = process.allowedNodeEnvironmentFlags.has("--allow-net") ? ["--allow-net"] : [];
+    const command = [process.execPath, "--no-warnings", PERMISSION, "--allow-fs-read=*", ...network];
+
+    const work = `
+      const lock = await locks.acquire(key);
+      await new Promise((resolve) => setTimeout(resolve, ${1.1 * TTL}));
+      console.log(lock.signal.aborted);
+
+      ${BLOCK}
+      console.log(lock.signal.aborted);`;
+
+    assert.equal(await outputOf(work, { command }), "false\ntrue");
+  });
+});
