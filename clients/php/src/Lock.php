@@ -47,6 +47,9 @@ class Lock
      * Takes the lock. If this object holds it already, it adds a hold, and renews the lease to at least its ttl.
      * In an outage, such a nested call retries as renew() does, or for `$wait` if that is longer.
      *
+     * If the server stalls until the script has ended, it may still grant the request. The key is then blocked for the
+     * ttl, or for 30 seconds if the ttl exceeds 10 minutes.
+     *
      * @param float $wait How long to wait in the server's queue: 0 tries once, and INF has no limit.
      * @return bool False if somebody else has the lock.
      * @throws LockLost If the earlier holds are lost. The next call asks for a new lease.

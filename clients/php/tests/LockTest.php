@@ -35,6 +35,17 @@ final class LockTest extends ServerTestCase
         $this->assertSame(0, $this->server->dbSize());
     }
 
+    public function testALeaseOfUpToTenMinutesNeedsOneCommand(): void
+    {
+        foreach ([[30, 0], [31, 0], [600, 0], [600, 10]] as [$ttl, $wait]) {
+            $lock = $this->locks->lock("k:$ttl:$wait", $ttl);
+
+            $this->assertSame(['reenter' => 1], $this->commandsOf(fn () => $lock->acquire($wait)));
+            $this->assertGreaterThan($ttl / 2, $lock->timeLeft());
+            $this->assertGreaterThan($ttl / 2, $this->server->ttl("k:$ttl:$wait"));
+        }
+    }
+
     public function testAReentryDoesNotHideALoss(): void
     {
         $lock = $this->locks->lock('k');

@@ -3,6 +3,7 @@
 import signal
 from contextlib import ExitStack
 
+import pytest
 from application import Application
 from versions import with_each_library
 
@@ -19,6 +20,36 @@ def test_an_unread_grant_is_released_with_the_next_call(stack: ExitStack, php: s
 
     assert app.worker.run("return $locks->holders('k')") == []
     assert app.releases_sent() == 1
+
+
+@pytest.mark.parametrize(("ttl", "blocked_for"), [(600, 600), (601, 30), (86_400, 30)])
+def test_an_unread_grant_lasts_ten_minutes_at_most(stack: ExitStack, php: str, ttl: int, blocked_for: int) -> None:
+    app = Application(stack, php)
+
+    app.proxy.lose_reply_to = b"LOCK.REENTER"
+    app.worker.send(f"$locks->lock('k', {ttl})->acquire(0)")
+    assert app.worker.answer()["transient"]
+
+    until(lambda: app.server.call("EXISTS", "k"))
+    assert 0 < app.server.call("TTL", "k") <= blocked_for
+
+
+def test_a_wait_asks_for_30_seconds_and_then_extends_the_lease(stack: ExitStack, php: str) -> None:
+    app = Application(stack, php)
+    app.server.call("LOCK.ACQUIRE", "k", "rival", 600_000)
+
+    app.worker.send("$lock = $locks->lock('k', 600); return $lock->acquire(60)")
+    until(lambda: app.server.call("LOCK.WAITERS", "k"))
+
+    # A waiter that has died would leave this lease behind.
+    app.worker.process.send_signal(signal.SIGSTOP)
+    app.server.call("LOCK.RELEASE", "k", "rival")
+    assert 0 < app.server.call("TTL", "k") <= 30
+
+    app.worker.process.send_signal(signal.SIGCONT)
+    assert app.worker.value()
+    assert app.worker.run("return $lock->timeLeft()") > 300
+    assert app.server.call("TTL", "k") > 300
 
 
 def test_a_wait_gives_up_a_mailbox_that_has_failed(stack: ExitStack, php: str) -> None:

@@ -11,12 +11,15 @@ final class Grant
 {
     public int $fence = 0;
     public int $deadline = 0;
+    /** The length of the lease that was asked for. */
+    public int $ttl = 0;
 
     /** We don't know when the server began the lease, so it counts from before the command was sent. */
     public function __construct(mixed $token, int $sentAt, int $ttl)
     {
         $this->fence = is_int($token) && $token > 0 ? $token : throw ServerError::unexpected($token);
         $this->deadline = $sentAt + Clock::validity($ttl);
+        $this->ttl = $ttl;
     }
 
     /**
@@ -27,6 +30,9 @@ final class Grant
     {
         $spent = max(0, $ttl - $timeLeft);
 
-        return new self($token, $sentAt - $spent, $timeLeft + $spent);
+        $grant = new self($token, $sentAt - $spent, $timeLeft + $spent);
+        $grant->ttl = $ttl;
+
+        return $grant;
     }
 }
