@@ -101,6 +101,41 @@ func TestAReleasedLockAndACancelledWaitAreGarbage(t *testing.T) {
 	})
 }
 
+// goleak sees no timers. But a timer that is still set keeps its lock in memory, and these leases last an hour.
+func TestALockThatHasEndedLeavesNoTimer(t *testing.T) {
+	s, locker := setUp(t)
+
+	for name, end := range map[string]func(*testing.T, *redislock.Lock){
+		"released": func(t *testing.T, lock *redislock.Lock) { ok(t, lock.Release(background)) },
+		"lost": func(t *testing.T, lock *redislock.Lock) {
+			ok(t, s.Do(background, "LOCK.BREAK", lock.Key()).Err())
+			wraps(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leavesNothingInMemory(t, func(ctx context.Context) {
+				lock, err := locker.Obtain(ctx, name, time.Hour, &redislock.Options{AutoRefresh: true})
+				ok(t, err)
+
+				end(t, lock)
+			})
+		})
+	}
+}
+
+func TestRenewalsEndWithTheGoRedisClient(t *testing.T) {
+	s, _ := setUp(t)
+	client := redis.NewClient(&redis.Options{Addr: s.Options().Addr})
+
+	leavesNothingInMemory(t, func(ctx context.Context) {
+		_, err := redislock.Obtain(ctx, client, "k", 3*time.Second, &redislock.Options{AutoRefresh: true})
+		ok(t, err)
+
+		until(t, func() bool { return s.calls("lock.renew") > 0 })
+		ok(t, client.Close())
+	})
+}
+
 func TestAnAnsweredCommandDoesNotReloadTheSlotsOfACluster(t *testing.T) {
 	s, _ := setUp(t)
 

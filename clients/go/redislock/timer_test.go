@@ -1,0 +1,19 @@
+package redislock
+
+import (
+	"testing"
+	"time"
+)
+
+// A renewal that fails after the release does this.
+func TestAStoppedTimerCannotBeSetAgain(t *testing.T) {
+	next := &timer{action: func() {}}
+	next.set(time.Hour)
+
+	next.stop()
+	next.set(time.Hour)
+
+	if wasSet := next.clock.Stop(); wasSet {
+		t.Fatal("the timer is set")
+	}
+}
