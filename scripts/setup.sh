@@ -66,12 +66,8 @@ for_node() {
     has npm || has micromamba || echo npm
 }
 
-for_java() {
-    has javac || echo default-jdk-headless
-    has mvn || echo maven
-}
-
-# Debian 12's Go is too old, so `check_go` only says what to get.
+# Debian 12's Java, Maven and Go are too old, so `check_java` and `check_go` only say what to get.
+for_java() { :; }
 for_go() { :; }
 
 for_php() {
@@ -88,7 +84,6 @@ for_packages() {
     ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
     for_python
     for_node
-    for_java
 }
 
 for_dist() {
@@ -134,6 +129,11 @@ for_all() {
     has ip || echo iproute2
     has iptables || echo iptables
     [[ ${THOROUGH:-} != yes ]] || for_systemd
+}
+
+check_java() {
+    has javac || die "the JDK is missing: clients/java/pom.xml names the version"
+    has mvn || die "Maven is missing: clients/java/pom.xml names the version"
 }
 
 check_go() {
@@ -227,9 +227,15 @@ for purpose; do
     case $purpose in
     lint) get_linters ;;
     links) get_lychee ;;
-    node | dist) get_node ;;
+    node) get_node ;;
+    java) check_java ;;
     go) check_go ;;
+    dist)
+        check_java
+        get_node
+        ;;
     all)
+        check_java
         check_go
         get_node
         get_actionlint

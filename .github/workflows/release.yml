@@ -20,6 +20,10 @@ jobs:
         with:
           fetch-depth: 0 # the Rust API is compared with that of the last release
           persist-credentials: false
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: 25}
+      - uses: stCarolas/setup-maven@v5
+        with: {maven-version: 3.10.3}
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - run: make version-check api-check dist dist-test TAG="$GITHUB_REF_NAME"

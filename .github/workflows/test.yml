@@ -41,6 +41,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with: {go-version: stable, cache: false}
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: 25}
+      - uses: stCarolas/setup-maven@v5
+        with: {maven-version: 3.10.3}
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - run: cargo update redis

@@ -5,7 +5,6 @@ set -euo pipefail
 cd "$(dirname "$0")"
 server=$1
 classpath=$2
-newer_jdk=$(./jdk.sh 25)
 outside=$(mktemp -d)
 trap 'rm -rf "$outside"' EXIT
 
@@ -32,7 +31,7 @@ cat >"$outside/first/pom.xml" <<POM
   </dependencies>
 </project>
 POM
-maven --file "$outside/first" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
+maven --file "$outside/first" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath \
     -Dmdep.outputFile=classpath
 README_CLASSPATH=$(cat "$outside/first/classpath") ./junit.sh "$server" "$classpath" '.*ReadmeTest'
 
@@ -49,7 +48,7 @@ test_shop() { # AGE
     fi
     maven --file "$shop" --activate-profiles "$age" "${versions[@]}" test-compile dependency:build-classpath \
         jar:jar spring-boot:repackage -Dmdep.outputFile=classpath
-    PACKED_JAR=$shop/target/shop-1.jar NEWER_JDK=$newer_jdk \
+    PACKED_JAR=$shop/target/shop-1.jar \
         ./junit.sh "$server" "$shop/target/classes:$shop/target/test-classes:$(cat "$shop/classpath")" '.*Test.*'
 }
 

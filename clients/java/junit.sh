@@ -5,7 +5,7 @@ cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 export REDISLOCK_SERVERS=$1
 
-# With fewer than three processors, Java 17 runs no future in the common ForkJoinPool, which hides the faults of waits there.
+# Java sizes its thread pools by the number of processors, and production machines have more than two.
 # The tests cause trouble on purpose. Those that expect a log line add a handler of their own.
 # shellcheck disable=SC2016 # the $ is part of a class's name
 exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:ActiveProcessorCount=8 -cp "$2" \

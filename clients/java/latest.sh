@@ -13,7 +13,7 @@ managed=$(sed -n '/<dependency>/,/<.dependency>/p' client/pom.xml spring/pom.xml
 sed '/<.project>/d' pom.xml >"$copy/pom.xml"
 echo "<dependencyManagement><dependencies>$managed</dependencies></dependencyManagement></project>" >>"$copy/pom.xml"
 
-mvn --batch-mode --quiet --non-recursive --file "$copy" org.codehaus.mojo:versions-maven-plugin:2.18.0:update-properties \
+mvn --batch-mode --quiet --non-recursive --file "$copy" org.codehaus.mojo:versions-maven-plugin:2.26.1:update-properties \
     -DincludeProperties="$(printf '%s.version,' "${libraries[@]}")" \
     -Dmaven.version.ignore='(?i).*[.-](alpha|beta|m|rc)[.-]?[0-9]*' >&2
 

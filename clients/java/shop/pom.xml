@@ -5,17 +5,19 @@
   <version>1</version>
   <description>A small Spring Boot application. installed.sh builds and tests it outside the checkout.</description>
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <boot.version>4.2.1</boot.version>
-    <shedlock.version>7.10.1</shedlock.version>
-    <redisson.version>4.8.0</redisson.version>
+    <shedlock.version>7.12.0</shedlock.version>
+    <redisson.version>4.9.0</redisson.version>
   </properties>
   <profiles>
     <profile>
       <id>oldest</id>
       <properties>
+        <!-- This Spring Boot runs on Java 25, but can't parse its class files. -->
+        <maven.compiler.release>21</maven.compiler.release>
         <boot.version>3.3.13</boot.version>
         <shedlock.version>5.16.0</shedlock.version>
         <redisson.version>3.37.0</redisson.version>
@@ -136,20 +138,20 @@
     <plugins>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.14.1</version>
+        <version>3.16.0</version>
         <configuration><proc>none</proc></configuration>
       </plugin>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.4.2</version>
+        <version>3.5.1</version>
       </plugin>
       <plugin>
         <groupId>org.springframework.boot</groupId>

@@ -9,6 +9,8 @@
   <name>redislock Spring Boot starter</name>
   <description>The Spring Boot starter of redislock, with beans for Spring Integration and ShedLock</description>
   <properties>
+    <!-- Spring parses the starter's class files itself, and Spring Boot 3.3 rejects those of Java 25. -->
+    <maven.compiler.release>21</maven.compiler.release>
     <module.name>redislock.spring</module.name>
     <root>${project.basedir}/../../..</root>
   </properties>
@@ -78,7 +80,7 @@
       <!-- The class Health has annotations of Jackson, and javac warns if it can't read them. -->
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
-      <version>2.17.3</version>
+      <version>2.23</version>
       <scope>provided</scope>
     </dependency>
   </dependencies>

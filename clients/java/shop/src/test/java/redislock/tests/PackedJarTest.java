@@ -8,11 +8,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.api.io.TempDir;
 
 /** Only Spring Boot's own class loader can see into its executable jar. installed.sh packs that jar. */
-@EnabledIfEnvironmentVariable(named = "NEWER_JDK", matches = ".+")
 class PackedJarTest extends ShopFixture {
     @Test
     void callbacksAndEventLoopsFindTheApplicationsResources(@TempDir Path folder) throws Exception {
@@ -30,7 +28,7 @@ class PackedJarTest extends ShopFixture {
 
     private String runJar(Path output) throws Exception {
         List<String> command = List.of(
-                System.getenv("NEWER_JDK") + "/bin/java",
+                System.getProperty("java.home") + "/bin/java",
                 "-XX:TieredStopAtLevel=1",
                 "-jar",
                 System.getenv("PACKED_JAR"),

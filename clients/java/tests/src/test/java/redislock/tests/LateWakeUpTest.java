@@ -33,7 +33,7 @@ class LateWakeUpTest extends Fixture {
     /** A try has no time for another attempt, so its grant must reach the client in time even on a busy machine. */
     private static final int TTL_OF_TRIES = 4000;
 
-    private final PausedCaller caller = keep(PausedCaller.create());
+    private final PausedCaller caller = keep(new PausedCaller.Virtual());
     private final PausedCaller.Pooled pooled = keep(new PausedCaller.Pooled());
 
     LateWakeUpTest() {

@@ -3,12 +3,14 @@ package redislock.tests;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static redislock.tests.Support.until;
 
+import java.lang.management.ManagementFactory;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
+import jdk.management.VirtualThreadSchedulerMXBean;
 
 /** A thread that stands still in a blocking call, while the background threads of the library go on. */
 interface PausedCaller extends AutoCloseable {
@@ -20,26 +22,25 @@ interface PausedCaller extends AutoCloseable {
     @Override
     void close();
 
-    /** A virtual thread, if this Java has them. */
-    static PausedCaller create() {
-        return Runtime.version().feature() >= 21 ? new Virtual() : new Pooled();
-    }
-
     /** A virtual thread that finds all carriers busy. */
     final class Virtual implements PausedCaller {
+        private final VirtualThreadSchedulerMXBean scheduler =
+                ManagementFactory.getPlatformMXBean(VirtualThreadSchedulerMXBean.class);
+        private final int usualCarriers = scheduler.getParallelism();
         private volatile boolean paused = true;
+
+        Virtual() {
+            // A single busy carrier leaves the other processors to the library's threads and the server.
+            scheduler.setParallelism(1);
+        }
 
         @Override
         public <T> Future<T> pauseIn(Callable<T> call) throws Exception {
             Support.Running<T> caller = Support.start(call);
             until(() -> caller.thread().getState() == Thread.State.WAITING);
 
-            int processors = Runtime.getRuntime().availableProcessors();
-            int carriers = Integer.getInteger("jdk.virtualThreadScheduler.parallelism", processors);
-            var busy = new CountDownLatch(carriers);
-            for (int i = 0; i < carriers; i++) {
-                Support.start(() -> compute(busy));
-            }
+            var busy = new CountDownLatch(1);
+            Support.start(() -> compute(busy));
 
             busy.await();
             return caller.result();
@@ -61,6 +62,7 @@ interface PausedCaller extends AutoCloseable {
         @Override
         public void close() {
             resume();
+            scheduler.setParallelism(usualCarriers);
         }
     }
 

@@ -50,8 +50,8 @@ class ShortOutageTest extends Fixture {
     void theKeepAliveProviderOfShedLockGoesOn() throws Exception {
         var hurried = new ScheduledThreadPoolExecutor(1) {
             @Override
-            public ScheduledFuture<?> scheduleAtFixedRate(Runnable task, long delay, long period, TimeUnit unit) {
-                return super.scheduleAtFixedRate(task, 50, 50, MILLISECONDS);
+            public ScheduledFuture<?> schedule(Runnable task, long delay, TimeUnit unit) {
+                return super.schedule(task, 50, MILLISECONDS);
             }
         };
         keep(hurried::shutdownNow);

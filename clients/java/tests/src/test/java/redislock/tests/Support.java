@@ -31,16 +31,10 @@ final class Support {
         }
     }
 
-    /** Starts a thread: a virtual one, if this Java has them. */
-    static <T> Running<T> start(Callable<T> work) throws Exception {
+    /** Starts a virtual thread. */
+    static <T> Running<T> start(Callable<T> work) {
         var task = new FutureTask<>(work);
-        if (Runtime.version().feature() >= 21) {
-            var startVirtual = Thread.class.getMethod("startVirtualThread", Runnable.class);
-            return new Running<>((Thread) startVirtual.invoke(null, task), task);
-        }
-        var thread = new Thread(task);
-        thread.start();
-        return new Running<>(thread, task);
+        return new Running<>(Thread.startVirtualThread(task), task);
     }
 
     static <T> T elsewhere(Callable<T> work) throws Exception {
