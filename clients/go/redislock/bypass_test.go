@@ -162,7 +162,7 @@ func TestABypassFindsTheMemberOfEachKeyWithoutTheSeed(t *testing.T) {
 	defer locker.Close()
 
 	var locks []*redislock.Lock
-	for _, key := range strings.Fields("a b c d {a}b {b}a {}a {}b {{a}} a}{b b{a é") {
+	for key := range strings.FieldsSeq("a b c d {a}b {b}a {}a {}b {{a}} a}{b b{a é") {
 		locks = append(locks, obtain(t, locker, key, nil))
 	}
 

@@ -54,14 +54,11 @@ func TestAShutdownLeavesNoLockBehind(t *testing.T) {
 	var workers sync.WaitGroup
 
 	for i := range 320 {
-		workers.Add(1)
-		go func() {
-			defer workers.Done()
-
+		workers.Go(func() {
 			for ctx.Err() == nil {
 				<-visit(ctx, locker, fmt.Sprint(i%80), waiting)
 			}
-		}()
+		})
 	}
 	until(t, func() bool { return s.calls("lock.release") > 500 })
 

@@ -49,12 +49,8 @@ func (outcomeError) RedisError() {}
 
 // codeOf returns the first word of an error of the server, or "" for any other error.
 func codeOf(err error) string {
-	if err == nil {
-		return ""
-	}
-
-	var reply redis.Error
-	if !errors.As(err, &reply) {
+	reply, isReply := errors.AsType[redis.Error](err)
+	if !isReply {
 		return ""
 	}
 
@@ -81,9 +77,9 @@ func IsTransient(err error) bool {
 		return false
 	}
 
-	var network net.Error
+	_, isNetwork := errors.AsType[net.Error](err)
 
-	return answered(err) || errors.As(err, &network) ||
+	return answered(err) || isNetwork ||
 		isAny(err, io.EOF, io.ErrUnexpectedEOF, redis.ErrPoolTimeout, redis.ErrPoolExhausted) ||
 		isAny(err, errNoAnswer, errConnectionClosed, errClientClosed, errMoved) ||
 		// go-redis has no value for this error.
@@ -163,14 +159,14 @@ func timedOut(err error) bool {
 
 // wasReset says whether a connection broke after it was opened.
 func wasReset(err error) bool {
-	var failure *net.OpError
-	isBroken := errors.As(err, &failure) || isAny(err, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, errConnectionClosed)
+	_, isNetwork := errors.AsType[*net.OpError](err)
+	isBroken := isNetwork || isAny(err, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, errConnectionClosed)
 
 	return isBroken && !timedOut(err) && (!dialFailed(err) || errors.Is(err, syscall.ECONNRESET))
 }
 
 func dialFailed(err error) bool {
-	var failure *net.OpError
+	failure, isNetwork := errors.AsType[*net.OpError](err)
 
-	return errors.As(err, &failure) && failure.Op == "dial"
+	return isNetwork && failure.Op == "dial"
 }

@@ -1,14 +1,14 @@
 module redislock
 
-go 1.24
+go 1.27
 
 require (
 	github.com/redis/go-redis/v9 v9.19.0
 	go.uber.org/goleak v1.3.0
-	golang.org/x/sys v0.30.0
+	golang.org/x/sys v0.51.0
 )
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
-	go.uber.org/atomic v1.11.0 // indirect
+	go.uber.org/atomic v1.12.0 // indirect
 )

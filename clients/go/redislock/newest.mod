@@ -1,11 +1,11 @@
 module redislock
 
-go 1.26.0
+go 1.27
 
 require (
 	github.com/redis/go-redis/v9 v9.24.1
 	go.uber.org/goleak v1.3.0
-	golang.org/x/sys v0.50.0
+	golang.org/x/sys v0.51.0
 )
 
 require (

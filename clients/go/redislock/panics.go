@@ -27,12 +27,7 @@ func catchPanic(work func() error) (err error) {
 
 // panicIn returns nil unless err carries a panic.
 func panicIn(err error) *panicError {
-	if err == nil {
-		return nil
-	}
-
-	var caught *panicError
-	errors.As(err, &caught)
+	caught, _ := errors.AsType[*panicError](err)
 
 	return caught
 }

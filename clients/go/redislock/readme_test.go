@@ -51,12 +51,11 @@ func TestTheReadmeInstallsThePackageFromGitAndRunsItsProgram(t *testing.T) {
 		"GIT_CONFIG_VALUE_2=always",
 	}
 
-	output := shell(t, project, environment, "go mod init shop\ngo mod edit -go 1.24\n"+first("sh"))
+	output := shell(t, project, environment, "go mod init shop\n"+first("sh"))
 	says(t, output, "I ship order 42 with the fencing token")
 
-	// The install has raised neither Go nor go-redis above the oldest that the README names.
+	// The install has not raised go-redis above the oldest that the README names.
 	versions := shell(t, project, environment, "cat go.mod")
-	says(t, versions, "\ngo 1.24\n")
 	says(t, versions, "go-redis/v9 v9.19.0\n")
 }
 

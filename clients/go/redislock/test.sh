@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the package on the first of REDISLOCK_SERVERS, with the newest Go and go-redis. THOROUGH=yes adds the oldest
-# versions, and the other servers. Arguments go to `go test`, as in `-run Cluster`.
+# Tests the package on the first of REDISLOCK_SERVERS, with the newest go-redis. THOROUGH=yes adds the oldest
+# go-redis, and the other servers. Arguments go to `go test`, as in `-run Cluster`.
 set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck source=clients/go/redislock/versions.sh
@@ -35,7 +35,7 @@ IFS=, read -ra names <<<"$servers"
 run_part go_test "${names[0]}" with_newest -race -skip ReadmeInstalls "$@"
 [[ ${THOROUGH:-} == yes ]] || exit "$result"
 
-# The README's install is tested here, to show that it raises neither version.
+# The README's install is tested here, to show that it does not upgrade go-redis.
 run_part go_test "${names[0]}" with_oldest -vet off "$@"
 
 for server in "${names[@]:1}"; do
