@@ -9,9 +9,15 @@ import { TTL } from "./blocking.js";
 import { type Server, start } from "./servers.js";
 
 const BLOCK = `Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${1.1 * TTL});`;
-const PERMISSION = process.allowedNodeEnvironmentFlags.has("--permission")
-  ? "--permission"
-  : "--experimental-permission";
+
+/** Prints whether a lock is lost after a long wait, and after a long block. */
+const WAIT_AND_BLOCK = `
+  const lock = await locks.acquire(key);
+  await new Promise((resolve) => setTimeout(resolve, ${1.1 * TTL}));
+  console.log(lock.signal.aborted);
+
+  ${BLOCK}
+  console.log(lock.signal.aborted);`;
 
 interface Launch {
   /** The command, without the file of the program. */
@@ -102,31 +108,38 @@ describe("the thread", { concurrency: 3 }, () => {
     assert.equal(readFileSync(log, "utf8"), "0 0 ");
   });
 
-  test("works under a limit on address space", { skip: process.platform !== "linux" }, async () => {
+  describe("under a limit on address space", { skip: process.platform !== "linux" }, () => {
     // Otherwise each thread of the process reserves 64 MB at its first allocation, whenever that is.
     const env = { MALLOC_ARENA_MAX: "1" };
-    const status = await outputOf(
-      `await locks.holders(key); console.log(require("fs").readFileSync("/proc/self/status", "utf8"));`,
-      { env },
-    );
-    const kilobytes = Number(/VmPeak:\s*(\d+)/.exec(status)![1]) + 100_000;
+    const KILOBYTES = `Number(/VmPeak:\\s*(\\d+)/.exec(require("fs").readFileSync("/proc/self/status", "utf8"))[1])`;
 
-    const command = ["sh", "-c", `ulimit -v ${kilobytes} && exec "$0" "$1"`, process.execPath];
-    await outputOf(`await locks.using(key, {}, () => { ${BLOCK} });`, { command, env });
+    /** Runs the work in a process that may reserve so many more megabytes than one without the thread. */
+    async function outputWithRoom(megabytes: number, work: string): Promise<string> {
+      const usual = await outputOf(`await locks.holders(key); console.log(${KILOBYTES});`, { env });
+      const limit = Number(usual) + 1024 * megabytes;
+
+      const command = ["sh", "-c", `ulimit -v ${limit} && exec "$0" "$1"`, process.execPath];
+      return outputOf(work, { command, env });
+    }
+
+    test("renews, and leaves half of the room to the program", async () => {
+      const work = `
+        const before = ${KILOBYTES};
+        await locks.using(key, {}, () => { ${BLOCK} });
+        console.log((${KILOBYTES} - before) / 1024);`;
+
+      const megabytes = Number(await outputWithRoom(900, work));
+      assert.ok(megabytes < 450, `the thread has reserved ${megabytes} MB`);
+    });
+
+    test("is not started if it does not fit, and the event loop then renews alone", async () => {
+      assert.equal(await outputWithRoom(100, WAIT_AND_BLOCK), "false\ntrue");
+    });
   });
 
   test("may be forbidden, and the event loop then renews alone", async () => {
-    const network = process.allowedNodeEnvironmentFlags.has("--allow-net") ? ["--allow-net"] : [];
-    const command = [process.execPath, "--no-warnings", PERMISSION, "--allow-fs-read=*", ...network];
+    const command = [process.execPath, "--no-warnings", "--permission", "--allow-fs-read=*", "--allow-net"];
 
-    const work = `
-      const lock = await locks.acquire(key);
-      await new Promise((resolve) => setTimeout(resolve, ${1.1 * TTL}));
-      console.log(lock.signal.aborted);
-
-      ${BLOCK}
-      console.log(lock.signal.aborted);`;
-
-    assert.equal(await outputOf(work, { command }), "false\ntrue");
+    assert.equal(await outputOf(WAIT_AND_BLOCK, { command }), "false\ntrue");
   });
 });

@@ -12,6 +12,7 @@ import { outsideContext } from "../context.js";
 import { type Endpoint, ignore } from "../drivers/driver.js";
 import type { Lease, Watch } from "../lease.js";
 import { now, realTimers, validity } from "../time.js";
+import { freeAddressSpace } from "./address-space.js";
 import { PROGRAM } from "./program.js";
 import { SharedTime, Slot } from "./shared-memory.js";
 import type { Message, Start } from "./thread.js";
@@ -26,8 +27,10 @@ const LATER_IDLE_TIME = 300_000;
 /** The pause after a thread could not be started. */
 const START_PAUSE = 60_000;
 
-/** By default V8 reserves hundreds of megabytes of address space, and aborts the process if a limit forbids that. */
+/** With these limits, the thread reserves about 400 MB of address space. V8's defaults would double that. */
 const RESOURCE_LIMITS = { codeRangeSizeMb: 4, maxYoungGenerationSizeMb: 2, stackSizeMb: 1 };
+/** In bytes. The thread leaves at least half of the free address space to the program. */
+const NEEDED_ADDRESS_SPACE = 800 * 2 ** 20;
 /** In bytes. It fits most leases, so that they can use each other's slots. */
 const SMALLEST_SLOT = 512;
 /** Each review retires this part of the free slots, so that a burst does not keep its memory. */
@@ -198,6 +201,9 @@ class StandIn {
 }
 
 function startThread(workerData: Start): Worker {
+  // If V8 can't reserve its address space, it aborts the whole process.
+  if (freeAddressSpace() < NEEDED_ADDRESS_SPACE) throw new Error("too little address space for a thread");
+
   const worker = new Worker(PROGRAM, {
     eval: true,
     workerData,
