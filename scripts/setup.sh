@@ -169,12 +169,12 @@ get_linters() {
 
 # Debian 12 has an older Node.js than the package for it needs.
 get_node() {
-    has npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' && return
-    echo "setup: getting Node.js 22"
+    has npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' && return
+    echo "setup: getting Node.js 26"
     if has micromamba; then
-        micromamba create --quiet --yes --prefix "$PWD/target/node" --override-channels --channel conda-forge nodejs=22
+        micromamba create --quiet --yes --prefix "$PWD/target/node" --override-channels --channel conda-forge nodejs=26
     else
-        npm install --loglevel=error --global --prefix target/node node@22
+        npm install --loglevel=error --global --prefix target/node node@26
     fi
 }
 

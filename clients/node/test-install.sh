@@ -45,7 +45,7 @@ URL=file://$root bash -c "$(example sh)"
 example ts | sed "s|redis://127.0.0.1:6379|$outside/socket|" >example.mts
 echo 'console.log(await redis.get("order:42:state"));' >>example.mts
 echo 'await redis.quit();' >>example.mts
-npx --yes tsx example.mts | grep -E 'sent under [0-9]+'
+node example.mts | grep -E 'sent under [0-9]+'
 
 # The source does not compile. The compiler prints that on stdout, which the README's command captures.
 echo 'export const broken: number = "text";' >>"$outside/redislock/clients/node/src/index.ts"

@@ -9,8 +9,7 @@ export class Turns {
   isTaken = false;
   readonly #queue: Queue<void>;
   readonly #loss: AbortSignal;
-  #drained?: Promise<void>;
-  #onDrained?: () => void;
+  #drained?: PromiseWithResolvers<void>;
 
   /** @param loss Aborts when the lease is lost. */
   constructor(
@@ -43,9 +42,9 @@ export class Turns {
 
   /** Refuses further calls, and resolves when the earlier ones have ended. */
   close(): Promise<void> {
-    this.#drained ??= new Promise((resolve) => (this.#onDrained = resolve));
+    this.#drained ??= Promise.withResolvers();
     this.#advance();
-    return this.#drained;
+    return this.#drained.promise;
   }
 
   #advance(): void {
@@ -55,6 +54,6 @@ export class Turns {
     this.isTaken = next !== undefined;
 
     if (next) next.admit();
-    else this.#onDrained?.();
+    else this.#drained?.resolve();
   }
 }

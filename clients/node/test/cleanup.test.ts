@@ -36,8 +36,7 @@ async function setUp(t: TestContext, options: RedisOptions = {}): Promise<Progra
 
 /** Keeps the commands with this name in the client, as a slow hook does, until the returned function is called. */
 function holdBack(client: Redis, name: string): () => void {
-  let letGo!: () => void;
-  const isFree = new Promise<void>((resolve) => (letGo = resolve));
+  const { promise: isFree, resolve: letGo } = Promise.withResolvers<void>();
 
   const sendCommand = client.sendCommand.bind(client);
   client.sendCommand = async (command, stream) => {

@@ -181,7 +181,7 @@ describe("a reclaim", { concurrency: true }, () => {
 
     // The reply to the renewal for 3 ms comes when that time is over.
     relay.answer = () => {
-      for (const end = performance.now() + 3; performance.now() < end; );
+      for (const end = performance.now() + 3; performance.now() < end;);
       return QUARANTINE;
     };
     await assert.rejects(fixed.extend(3), /QUARANTINE/);

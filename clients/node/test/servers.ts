@@ -53,7 +53,7 @@ export class Server {
   async silence(): Promise<void> {
     this.process.kill("SIGSTOP");
 
-    for (let isAccepted = true; isAccepted; ) {
+    for (let isAccepted = true; isAccepted;) {
       const socket = connect(this.port, "127.0.0.1");
       isAccepted = await once(socket, "connect", { signal: AbortSignal.timeout(500) }).then(Boolean, () => false);
       socket.destroy();

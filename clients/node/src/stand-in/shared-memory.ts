@@ -173,7 +173,7 @@ export class Slot {
 function textsIn(bytes: Buffer, count: number): Buffer[] {
   const texts = [];
 
-  for (let offset = TEXTS; texts.length < count; ) {
+  for (let offset = TEXTS; texts.length < count;) {
     const start = offset + LENGTH_SIZE;
     offset = start + bytes.readUInt32LE(offset);
     texts.push(bytes.subarray(start, offset));
