@@ -231,7 +231,7 @@ class LongHolder(threading.Thread):
 
             try:
                 token = self.ask()
-            except (OSError, ServerError):
+            except OSError, ServerError:
                 self.is_lost = time.monotonic() > deadline
                 pause = lease / 10
                 continue

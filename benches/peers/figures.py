@@ -16,7 +16,7 @@ def print_table(table: Table) -> None:
         name_width, *widths = (max(map(len, cells)) for cells in zip(*rows, strict=True))
 
         for name, *cells in rows:
-            print(name.ljust(name_width), *map(str.rjust, cells, widths), sep="  ")
+            print(name.ljust(name_width), *map(str.rjust, cells, widths, strict=True), sep="  ")
         print(flush=True)
 
 

@@ -7,16 +7,14 @@ other share that error, however many they are. So the contestants of a table tak
 import math
 from collections.abc import Iterator, Sequence
 from statistics import mean, median, pstdev
-from typing import TypeVar
 
 # The standard error at which a batch is large enough, as a part of its typical time.
 BATCH_PRECISION = 0.08
 
 Batch = Sequence[float]
-T = TypeVar("T")
 
 
-def in_turns(items: Sequence[T], rounds: int) -> Iterator[T]:
+def in_turns[T](items: Sequence[T], rounds: int) -> Iterator[T]:
     """All items, so many times. Each round begins with another one."""
     for number in range(rounds):
         shift = number * len(items) // rounds

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What THOROUGH=yes adds to test.sh: older libraries, other Pythons, the slow tests, and the two ways to install.
+# What THOROUGH=yes adds to test.sh: older libraries, Python without the GIL, the slow tests, and the two ways to install.
 # REDISLOCK_MODULE is the module to load, and the first of REDISLOCK_SERVERS is the server.
 set -euo pipefail
 target=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/python-versions
@@ -15,10 +15,12 @@ export PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 cd "$(dirname "$0")"
 package=$PWD
 
+NEWEST=('pytest>=9.2,<10' 'pytest-xdist>=3.9,<4' 'redis>=8.2.1,<9' 'valkey>=6.2,<7')
+
 # The steps below change the environment, so each run begins with a new one.
 rm -rf "$target" "$python_environments/versions"
 mkdir -p "$target"
-use_separate_python versions 'pytest>=9,<10' 'pytest-xdist>=3,<4' 'redis>=8,<9' 'valkey>=6,<7'
+use_separate_python versions "${NEWEST[@]}"
 
 # The tests of the README's first lock run in a folder of their own, so they find only the installed package.
 run_tests() {
@@ -49,7 +51,7 @@ for version in 6.4.0 7.1.0; do
 done
 
 echo "python: the oldest libraries"
-pip install --no-compile redis==5.0.2 valkey==6.0.0 'freezegun>=1.5,<2' 'time-machine>=2.16,<4'
+pip install --no-compile redis==5.0.2 valkey==6.0.0 'freezegun>=1.5,<2' 'time-machine>=3.6,<4'
 # The frameworks have their own demands on redis-py, and test.sh has run them.
 # After a failover, this version's cluster client drops nodes without closing them. Their finalizers warn, and raise an
 # error if the event loop has ended by then. test.sh checks for leaks.
@@ -61,32 +63,18 @@ run_tests --numprocesses 4 --dist worksteal --override-ini "filterwarnings=$warn
     -k 'not (test_django or test_redbeat or test_gevent or test_fakeredis or test_fastapi or test_matrix)'
 
 if ! command -v micromamba >/dev/null; then
-    echo "NOT TESTED: the other Pythons come from conda-forge, which needs micromamba"
+    echo "NOT TESTED: Python without the GIL comes from conda-forge, which needs micromamba"
     [[ ${CI:-} != true ]]
     exit
 fi
 
-# Puts a Python from conda-forge first on the PATH, with the wheel and the libraries of its tests.
-use_python_from_conda() { # NAME CONDA_PACKAGE
-    local prefix=$target-$1
-
-    [[ -x $prefix/bin/python ]] ||
-        micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$2" pip
-    export PATH=$prefix/bin:$PATH
-
-    pip install --no-compile 'pytest>=9,<10' 'redis>=8,<9' 'valkey>=6,<7'
-    pip install --no-compile --no-deps --force-reinstall "$target"/dist/redislock-*.whl
-}
-
-echo "python: the oldest Python"
-use_python_from_conda oldest python=3.10
-run_tests -k 'test_documentation and test_readme'
-
 echo "python: without the GIL, which changes when an object is freed"
-use_python_from_conda free-threaded python-freethreading=3.14
-run_tests -k test_dropping
+# conda-forge has no such build of Python 3.15 yet.
+prefix=$target-free-threaded
+[[ -x $prefix/bin/python ]] ||
+    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge python-freethreading=3.14 pip
+export PATH=$prefix/bin:$PATH
 
-echo "python: the newest Python"
-use_python_from_conda newest python=3.15
-# These depend most on the interpreter: its threads, tasks, forks, signals and shutdown.
-run_tests -m 'not slow' -k 'test_as_redis_py or test_leaving or test_one_object or test_programs or sent_to_a_thread'
+pip install --no-compile "${NEWEST[@]}"
+pip install --no-compile --no-deps --force-reinstall --ignore-requires-python "$target"/dist/redislock-*.whl
+run_tests -k test_dropping

@@ -1,19 +1,18 @@
 """The notation of the invariant."""
 
 from collections.abc import Callable, Iterator
-from typing import TypeAlias
 
 from logic import Formula
 from z3 import And, Implies
 
-Formulas: TypeAlias = Iterator[Formula]
-Statement: TypeAlias = Callable[[], Formulas]
+type Formulas = Iterator[Formula]
+type Statement = Callable[[], Formulas]
 
 
 class Part:
     """Statements that are proved together. Z3 gets only the parts that they rest on, which keeps its searches short."""
 
-    def __init__(self, *, rests_on: list["Part"]) -> None:
+    def __init__(self, *, rests_on: list[Part]) -> None:
         self.rests_on = rests_on
         self.statements: list[Statement] = []
 

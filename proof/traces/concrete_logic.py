@@ -16,7 +16,7 @@ Formula = Value
 # The names of the model's steps.
 step_names: list[str] = []
 
-_tables: list["Table"] = []
+_tables: list[Table] = []
 _axes = itertools.count()
 # For each `when` that is open: where its conditions and those around it hold.
 _conditions: list[Formula] = [True]

@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import reduce
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy
 
-Value: TypeAlias = Any
+type Value = Any
 
 # How many values each declared sort has. Of 1,500 histories, none used more than 63 entries or 28 ids.
 SIZES = {"Server": 5, "Majority": 2**5, "Entry": 200, "ReplicationId": 100}

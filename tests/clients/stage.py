@@ -161,7 +161,7 @@ async def until_promoted(replica: int) -> None:
     async def role() -> str:
         try:
             return await info(replica, "role")
-        except (asyncio.IncompleteReadError, ConnectionResetError):
+        except asyncio.IncompleteReadError, ConnectionResetError:
             # Sentinel sends CLIENT KILL with the promotion. A crashed server still fails the scenario, because it
             # refuses the next connection.
             return "a closed connection"

@@ -86,7 +86,7 @@ class Machine(Namespace):
             self.ip(f"address add {address}/24 dev eth0")
             assert self.run("sh", "-c", "echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6").status == 0
 
-    def start_programs(self, primary: "Machine", extra_setting: str) -> None:
+    def start_programs(self, primary: Machine, extra_setting: str) -> None:
         server = block("redis.conf of every server").replace("/usr/lib/redis/modules/libredislock.so", str(MODULE))
         if self is not primary:
             server += block("redis.conf of each replica")

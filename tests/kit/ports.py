@@ -51,7 +51,7 @@ def _bind(host: str, sockets: ExitStack) -> int:
 
         try:
             bus.bind((host, port + CLUSTER_BUS_OFFSET))
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             sockets.close()
             continue
 

@@ -31,7 +31,7 @@ class Proxy:
         self.rejections = 0
         threading.Thread(target=self._accept, daemon=True).start()
 
-    def __enter__(self) -> "Proxy":
+    def __enter__(self) -> Proxy:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -63,7 +63,7 @@ class Proxy:
         """How often the clients have sent a word on the present links."""
         return sum(link.requests.count(word) for link in self.links)
 
-    def session(self) -> "_Link":
+    def session(self) -> _Link:
         """The link of the present session. A lease that ends before it is bound leaves an earlier one behind."""
         return [link for link in self.links if b"SESSION" in link.requests][-1]
 

@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from .paths import MODULE, VERSIONS, server_program
 from .ports import reserved_port
@@ -17,8 +17,6 @@ from .waiting import until
 READY = re.compile(r"ready to accept connections|Sentinel ID is", re.IGNORECASE)
 # In seconds. An emulated server at the lowest priority on a busy machine is slow.
 LONGEST_START = 600
-
-AnyServer = TypeVar("AnyServer", bound="Server")
 
 
 class Server:
@@ -71,7 +69,7 @@ class Server:
         elif module:
             self._command += ["--loadmodule", module, *settings]
 
-    def __enter__(self: AnyServer) -> AnyServer:
+    def __enter__(self) -> Self:
         try:
             self.start()
         except BaseException:

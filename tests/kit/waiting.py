@@ -2,12 +2,9 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-Answer = TypeVar("Answer")
 
 
-def until(
+def until[Answer](
     condition: Callable[[], Answer | None], what: str = "the condition holds", seconds: float = 60, pause: float = 0.01
 ) -> Answer:
     """Returns the first answer of the condition that counts as true."""

@@ -50,7 +50,7 @@ class LongHolder:
         self._process = process
 
     @classmethod
-    async def start(cls, deployment: Deployment, key: str, ttl: int = TTL) -> "LongHolder":
+    async def start(cls, deployment: Deployment, key: str, ttl: int = TTL) -> LongHolder:
         options = ["--node-timeout", "5s", "--key", key, "--ttl", f"{ttl}ms", "--wait", f"{BOUND}s"]
         command = [*deployment.tool(), "exec", *options, "sh", "-c", "echo held; exec cat"]
         environment = os.environ | {"REDISCLI_AUTH": deployment.site.password}

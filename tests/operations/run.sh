@@ -3,7 +3,7 @@
 # Further arguments go to pytest.
 #
 # THOROUGH=yes adds further servers and deployments, and the upgrades from the last release, which need `make variants`.
-# It needs Python 3.11 or later, openssl, HAProxy, and the debug build of the command-line tool.
+# It needs Python 3.15 or later, openssl, HAProxy, and the debug build of the command-line tool.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/python.sh

@@ -27,7 +27,7 @@ class Sender:
             try:
                 self._server = self._server or await self._deployment.primary_of(self._key)
                 return await self._server.ask(command, self._key, *arguments, is_asking=is_asking)
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 self._server, is_asking = None, False
             except ServerError as error:
                 code, *_, address = str(error).split()

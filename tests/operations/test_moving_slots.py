@@ -30,7 +30,7 @@ class Migration:
         self.is_valkey = cluster.site.server.startswith("valkey")
 
     @classmethod
-    async def in_new_cluster(cls, site: Site) -> "Migration":
+    async def in_new_cluster(cls, site: Site) -> Migration:
         cluster = Cluster(site)
         await cluster.start()
 

@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/python.sh
 . scripts/python.sh
-use_python 'PyMySQL>=1.1,<2'
+use_python 'PyMySQL>=1.2,<2'
 [[ -d target/clients-node/installed/node_modules ]] || clients/node/build.sh
 # On a new machine, this takes longer than a test may.
 clients/java/build.sh >/dev/null

@@ -43,7 +43,7 @@ class Application:
 
         try:
             reply = self._connection.call("SADD", self._key, number)
-        except (OSError, ServerError):
+        except OSError, ServerError:
             self._connection.close()
             self._connection = None
             raise

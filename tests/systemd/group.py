@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from hosts import TIMEOUT, Host
 
@@ -13,8 +13,6 @@ from kit.waiting import until
 SERVER = 6379
 SENTINEL = 26379
 PASSWORDS = {SERVER: "a-long-password", SENTINEL: "a-sentinel-password"}
-
-Answer = TypeVar("Answer")
 
 
 def concurrently(action: Callable[[Host], object], hosts: list[Host]) -> None:
@@ -37,7 +35,7 @@ def info(host: Host) -> dict[str, str]:
     return info_fields(ask(host, "INFO", "everything"))
 
 
-def eventually(what: str, condition: Callable[[], Answer | None]) -> Answer:
+def eventually[Answer](what: str, condition: Callable[[], Answer | None]) -> Answer:
     """Waits for a condition on servers that may be down, loading or changing their role."""
 
     def attempt() -> Answer | None:

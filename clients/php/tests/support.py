@@ -57,7 +57,7 @@ class Worker:
     def define(self, **variables: object) -> None:
         self.run(f"extract(json_decode(hex2bin('{json.dumps(variables).encode().hex()}'), true))")
 
-    def boot(self, redis: dict[str, Any], **store: object) -> "Worker":
+    def boot(self, redis: dict[str, Any], **store: object) -> Worker:
         """Makes Laravel's `$cache`, and on its connection `$locks` and Symfony's `$factory`."""
         self.define(redis=redis, store=store)
         self.run(r"""
@@ -67,7 +67,7 @@ class Worker:
         """)
         return self
 
-    def boot_symfony(self, folder: Path, url: str, yaml: str = "") -> "Worker":
+    def boot_symfony(self, folder: Path, url: str, yaml: str = "") -> Worker:
         """Makes Symfony's `$app`, and takes `$factory` from it."""
         self.define(folder=str(folder), url=url, yaml=yaml)
         self.run(r"chdir($folder); $app = new Redislock\Tests\SymfonyApp($url, $yaml); $factory = $app->get('factory')")

@@ -4,7 +4,6 @@ import subprocess
 import sys
 import time
 
-import pytest
 from conftest import one_of_each
 
 from redislock._acquiring.mailbox import Mailbox
@@ -13,13 +12,9 @@ from redislock._acquiring.mailbox import Mailbox
 SUSPEND = """
 import sys, time
 
-boot_clock = 7
 suspended = 0
 read_clock = time.clock_gettime
-time.clock_gettime = lambda clock: read_clock(clock) + (suspended if clock == boot_clock else 0)
-
-if sys.argv[2] == "unnamed":
-    vars(time).pop("CLOCK_BOOTTIME", None)
+time.clock_gettime = lambda clock: read_clock(clock) + (suspended if clock == time.CLOCK_BOOTTIME else 0)
 
 import redislock
 
@@ -32,10 +27,8 @@ assert lock.lost
 """
 
 
-@pytest.mark.parametrize("boot_clock", ["named", "unnamed"])
-def test_a_lease_expires_during_a_suspend(one_server, boot_clock):
-    """Some builds of Python have no name for that clock, such as conda-forge's 3.11.9."""
-    subprocess.run([sys.executable, "-c", SUSPEND, str(one_server.port), boot_clock], timeout=120, check=True)
+def test_a_lease_expires_during_a_suspend(one_server):
+    subprocess.run([sys.executable, "-c", SUSPEND, str(one_server.port)], timeout=120, check=True)
 
 
 @one_of_each

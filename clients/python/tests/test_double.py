@@ -4,7 +4,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest import mock
 
@@ -193,7 +193,7 @@ def test_a_visit_to_the_past_takes_no_time(library):
     import time_machine
 
     travel = freezegun.freeze_time if library == "freezegun" else partial(time_machine.travel, tick=False)
-    today = datetime.now(timezone.utc)
+    today = datetime.now(UTC)
     lock = partial(redislock.Lock, mock.Mock(), timeout=3600, blocking=False)
 
     with InMemoryLocks():

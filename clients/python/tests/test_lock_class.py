@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 import valkey.asyncio.lock
@@ -11,6 +11,9 @@ from conftest import Front, own_clients
 from servers import Server
 
 import redislock
+
+if TYPE_CHECKING:
+    from redis import Redis
 
 # No two values are equal, so an argument that reaches the wrong parameter shows.
 GIVEN = {"timeout": 60, "sleep": 0.5, "blocking": False, "blocking_timeout": 7, "thread_local": True}
@@ -180,3 +183,10 @@ def test_a_misspelt_option_of_a_positional_class_is_named(make: Callable[..., An
 
         with pytest.raises(TypeError, match="shard"):
             make(lock_class=lock_class, shard=True)
+
+
+def test_an_annotation_may_name_a_type_that_is_not_imported(make: Callable[..., Any], base: type) -> None:
+    def annotated(client: Redis, name: str, **options: Any) -> Any:
+        return base(client, name, **options)
+
+    assert make(lock_class=annotated)

@@ -111,7 +111,7 @@ def test_a_child_task_is_somebody_else(lock, one_server):
 
         async with redislock.asyncio.Redis(port=one_server.port) as client:
             held = client.lock("a", reentrant=True, blocking=False)
-            assert await asyncio.wait_for(held.acquire(), 60)
+            assert await asyncio.shield(held.acquire())
 
             async with held, client.lock("a", reentrant=True, blocking=False), held:
                 assert await asyncio.gather(attempt(held), held.acquire()) == [False, False]

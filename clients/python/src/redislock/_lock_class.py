@@ -5,20 +5,20 @@ names of its own or as `*args`. So a class gets them by position if it can take 
 """
 
 from collections.abc import Callable, Mapping
-from inspect import Parameter, signature
-from typing import Any, TypeVar
+from inspect import Parameter
+from typing import Any
 
-L = TypeVar("L")
+from ._connecting.client_library import parameters_of
 
 # The locks of redis-py 5.2 and of valkey-py 6 lack this argument, and behave as if it were true.
 _NEWEST_ARGUMENT = "raise_on_release_error"
 
 
-def create_lock(
+def create_lock[L](
     lock_class: Callable[..., L], client: Any, name: Any, arguments: dict[str, Any], options: dict[str, Any]
 ) -> L:
     """`arguments` are those of redis-py's lock, in its order. `options` are the further ones, which go by name."""
-    parameters = _parameters_of(lock_class)
+    parameters = _parameters_of_class(lock_class)
     by_name = arguments | options
 
     if not _fits_by_position(parameters, list(arguments)):
@@ -38,24 +38,24 @@ def create_lock(
             raise error from error_by_name
 
 
-def _create_by_name(lock_class: Callable[..., L], client: Any, name: Any, by_name: dict[str, Any]) -> L:
+def _create_by_name[L](lock_class: Callable[..., L], client: Any, name: Any, by_name: dict[str, Any]) -> L:
     try:
         return lock_class(client, name, **by_name)
     except TypeError:
         # The class may lack the newest argument, or pass it on to a lock that lacks it.
-        if not by_name[_NEWEST_ARGUMENT] or _NEWEST_ARGUMENT in _parameters_of(lock_class):
+        if not by_name[_NEWEST_ARGUMENT] or _NEWEST_ARGUMENT in _parameters_of_class(lock_class):
             raise
 
     del by_name[_NEWEST_ARGUMENT]
     return lock_class(client, name, **by_name)
 
 
-def _parameters_of(lock_class: Callable[..., Any]) -> Mapping[str, Parameter]:
+def _parameters_of_class(lock_class: Callable[..., Any]) -> Mapping[str, Parameter]:
     try:
-        return signature(lock_class).parameters
-    except (TypeError, ValueError):
+        return parameters_of(lock_class)
+    except TypeError, ValueError:
         # A compiled class may have no signature, so it may take any arguments.
-        return signature(lambda *args, **kwargs: None).parameters
+        return parameters_of(lambda *args, **kwargs: None)
 
 
 def _fits_by_position(parameters: Mapping[str, Parameter], names: list[str]) -> bool:

@@ -30,7 +30,7 @@ class FakeableClock:
         # freezegun raises IndexError while another thread stops it, and a mock of `datetime` gives no number.
         with self._mutex, suppress(IndexError, TypeError):
             # freezegun leaves `time.time` real for some callers, such as the first functions of a thread.
-            self._move_to(datetime.datetime.now(datetime.timezone.utc).timestamp())
+            self._move_to(datetime.datetime.now(datetime.UTC).timestamp())
         return self._seconds
 
     def _move_to(self, date: float) -> None:
@@ -50,7 +50,7 @@ class _Mode:
     limit: float
     permits: int
 
-    def fits_beside(self, holders: "Iterable[_Holder]") -> bool:
+    def fits_beside(self, holders: Iterable[_Holder]) -> bool:
         others = [holder.mode for holder in holders]
         needed = self.permits + sum(other.permits for other in others)
         return all(self.is_shared and other.is_shared and needed <= min(self.limit, other.limit) for other in others)

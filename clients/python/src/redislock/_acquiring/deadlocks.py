@@ -19,7 +19,7 @@ class _Block(NamedTuple):
     """A link in the chain of blocks. Entering a block shares the chain, so it costs the same at any depth."""
 
     lease: weakref.ref[Lease]
-    outer: "_Block | None"
+    outer: _Block | None
     # How many more blocks may be added before those that have ended are removed.
     room: int
 

@@ -4,10 +4,9 @@ import ipaddress
 import math
 from collections.abc import Mapping
 from functools import cache
-from inspect import signature
 from typing import Any, NamedTuple
 
-from .client_library import is_hooked
+from .client_library import is_hooked, parameters_of
 
 # A client with a socket timeout below so many seconds is meant to fail fast.
 SHORT_TIMEOUT = 1.0
@@ -100,7 +99,7 @@ def _needs_lookup(host: str) -> bool:
 def _default(connection_class: type, argument: str) -> float | None:
     """The timeout of a connection that is given none. It differs between versions."""
     for base in connection_class.__mro__:
-        parameter = signature(vars(base).get("__init__", object.__init__)).parameters.get(argument)
+        parameter = parameters_of(vars(base).get("__init__", object.__init__)).get(argument)
         if parameter is not None:
             return parameter.default if isinstance(parameter.default, int | float) else None
     return None

@@ -6,21 +6,19 @@ An acquisition has several steps, and so a `RetryPolicy` of its own, which share
 import math
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from .._clock import STALL, jitter, now
 from .client_library import is_outage
 from .link import ONE_ATTEMPT, Call, Link, time_left
 from .sentinel import follow_sentinel
 
-T = TypeVar("T")
-
 # The pauses before a call is repeated double from the first to the longest, in seconds.
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.5
 
 
-async def repeat(
+async def repeat[T](
     link: Link,
     attempt: Callable[[float | None], Awaitable[T]],
     may_repeat: Callable[[Exception], bool] | None = None,

@@ -9,11 +9,9 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any
 
 from .._connecting.runtime_interface import BlockingSignal
-
-T = TypeVar("T")
 
 
 def binds_sockets_to_threads() -> bool:
@@ -35,7 +33,7 @@ def close_event_loop() -> None:
     import_module("gevent").get_hub().destroy(destroy_loop=True)
 
 
-async def interrupt_after(seconds: float, work: Coroutine[Any, Any, T], error: Exception) -> T:
+async def interrupt_after[T](seconds: float, work: Coroutine[Any, Any, T], error: Exception) -> T:
     """Runs `work` in the caller's greenlet, and raises the error after `seconds`."""
     with import_module("gevent").Timeout(seconds, False):
         return await work

@@ -5,12 +5,10 @@ import math
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
-from typing import Any, TypeVar
+from typing import Any
 
 from .._clock import STALL, now
 from .._connecting.runtime_interface import SHORT, Alarm, Connection, Runtime, Signal
-
-T = TypeVar("T")
 
 
 class TaskSignal(Signal):
@@ -107,11 +105,11 @@ class TaskRuntime(Runtime):
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         Context().run(self._create_task, work)
 
-    async def in_context(self, context: Context, work: Coroutine[Any, Any, T]) -> T:
+    async def in_context[T](self, context: Context, work: Coroutine[Any, Any, T]) -> T:
         # A task inherits the context that creates it.
         return await context.copy().run(self._create_task, work)
 
-    def _create_task(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _create_task[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -130,7 +128,7 @@ class TaskRuntime(Runtime):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
+    async def within[T](self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
         # A task of its own lets a release finish although its caller is cancelled.
         task = self._create_task(work)
         loop = task.get_loop()
