@@ -13,7 +13,7 @@ use_python() { # [REQUIREMENT...]
     [[ ${REDISLOCK_LATEST:-} != yes ]] || name=latest-$(date +%F)
 
     use_separate_python "$name" --requirement "$python_root/scripts/requirements.txt" "$python_root/clients/python[test]"
-    [[ $name == shared ]] || install_once "$name" --upgrade celery-redbeat django-redis fakeredis gevent redis valkey
+    [[ $name == shared ]] || install_once "$name" --upgrade celery-redbeat django-redis eventlet fakeredis gevent redis valkey
     (($# == 0)) || install_once "$name" "$@"
 }
 

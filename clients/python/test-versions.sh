@@ -20,7 +20,7 @@ NEWEST=('pytest>=9.2,<10' 'pytest-xdist>=3.9,<4' 'redis>=8.2.1,<9' 'valkey>=6.2,
 # The steps below change the environment, so each run begins with a new one.
 rm -rf "$target" "$python_environments/versions"
 mkdir -p "$target"
-use_separate_python versions "${NEWEST[@]}"
+use_separate_python versions "${NEWEST[@]}" 'eventlet>=0.41.4,<1' 'gevent>=26.9'
 
 # The tests of the README's first lock run in a folder of their own, so they find only the installed package.
 run_tests() {

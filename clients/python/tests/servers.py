@@ -1,6 +1,8 @@
 """The kit's servers, with a client for looking at locks."""
 
+import subprocess
 from functools import cached_property
+from pathlib import Path
 
 import kit.server
 import redis
@@ -31,6 +33,18 @@ class Server(kit.server.Server):
 
     def waiters(self, key: str) -> int:
         return len(self.admin.execute_command("LOCK.WAITERS", key))
+
+
+def make_certificate(folder: Path) -> tuple[list[object], dict[str, str]]:
+    """Returns the arguments of a server, and the options of a client, that trust each other."""
+    key = folder / "key.pem"
+    certificate = folder / "certificate.pem"
+    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", certificate]
+    subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
+    subprocess.run([*request, *subject], check=True, capture_output=True)
+
+    files = ["--tls-cert-file", certificate, "--tls-key-file", key, "--tls-ca-cert-file", certificate]
+    return files, {"ssl_certfile": str(certificate), "ssl_keyfile": str(key), "ssl_ca_certs": str(certificate)}
 
 
 def move_slot(nodes: tuple[Server, Server], key: str) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import os
-import subprocess
 import threading
 import time
 import weakref
@@ -21,7 +20,7 @@ from kit.paths import VERSIONS
 from kit.ports import reserved_port
 from kit.proxy import Proxy
 from kit.waiting import until
-from servers import Server
+from servers import Server, make_certificate
 
 import redislock
 from redislock.testing import InMemoryLocks
@@ -88,15 +87,9 @@ def test_the_fake_renews_in_the_same_way(front: Front, one_server: Server) -> No
 
 @asyncio_clients
 def test_the_thread_connects_with_tls_and_the_clients_login(front: Front, tmp_path: Path) -> None:
-    key = tmp_path / "key.pem"
-    certificate = tmp_path / "certificate.pem"
-    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", certificate]
-    subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
-    subprocess.run([*request, *subject], check=True, capture_output=True)
-    files = ["--tls-cert-file", certificate, "--tls-key-file", key, "--tls-ca-cert-file", certificate]
+    files, tls = make_certificate(tmp_path)
 
     with reserved_port() as port, Server(VERSIONS[0], "--tls-port", port, *files, "--requirepass", "secret"):
-        tls = {"ssl_certfile": str(certificate), "ssl_keyfile": str(key), "ssl_ca_certs": str(certificate)}
         client = front.client(port, password="secret", db=3, ssl=True, **tls)
         lock = redislock.Lock(client, KEY, ttl=TTL)
 

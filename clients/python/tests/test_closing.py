@@ -260,9 +260,9 @@ def test_an_event_loop_that_shuts_down_ends_the_packages_tasks(one_server: Serve
 def test_idle_worker_threads_end(one_server: Server):
     program = """if True:
         import sys, threading, redislock
-        from redislock._runtimes import threads
+        from redislock._runtimes import thread_runtime
 
-        threads._IDLE = 1
+        thread_runtime._IDLE = 1
         client = redislock.Redis(port=int(sys.argv[1]), socket_timeout=None)
         started = []
         threading.setprofile(lambda *_: started.append(threading.current_thread()) or sys.setprofile(None))

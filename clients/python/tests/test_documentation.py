@@ -208,4 +208,6 @@ def test_a_program_changes_in_one_line(one_server, capsys):
     exec(program.replace("client = redis.Redis(", "client = redislock.Redis("), {})
     after = capsys.readouterr().out
     assert "b'string'" in before
-    assert after == before.replace("b'string'", "b'redislock'")
+
+    expected = before.replace("b'string'", "b'redislock'")
+    assert after == expected.replace("owned", "owned: 'total' is lost, since the server no longer has it")

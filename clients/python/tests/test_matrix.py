@@ -14,6 +14,7 @@ from conftest import Front, one_of_each
 from kit.server import Server
 from kit.states import Group
 from kit.waiting import until
+from redis.exceptions import TryAgainError
 
 import redislock
 
@@ -184,7 +185,7 @@ def test_a_quarantine_makes_nobody_a_holder(group, client):
         # Another process may have released this token, in data that the server has lost.
         chosen.retry_for = 0
         for call in (chosen.owned, partial(chosen.extend, 600)):
-            with pytest.raises((redis.ResponseError, redis.TimeoutError), match=r"^(QUARANTINE|NOREPLICAS|No reply)"):
+            with pytest.raises((TryAgainError, redis.TimeoutError), match=r"^(QUARANTINE|NOREPLICAS|No reply)"):
                 call()
 
 
@@ -194,7 +195,7 @@ def test_a_script_that_has_written_is_not_repeated(group, client):
     assert lock.acquire()
     assert lock.extend(600)
 
-    with group.state("no_majority"), pytest.raises(redis.ResponseError, match=r"^NOREPLICAS.*has begun"):
+    with group.state("no_majority"), pytest.raises(TryAgainError, match=r"^NOREPLICAS.*has begun"):
         lock.extend(600)
     assert group.primary.call("GET", "runs") == "2"
 

@@ -17,7 +17,7 @@ from typing import Any
 
 import redislock
 from redislock._connecting import server_state
-from redislock._runtimes import tasks, threads
+from redislock._runtimes import tasks, thread_runtime, threads
 
 LIBRARY = import_module(sys.argv[1])
 PACKAGE = import_module(sys.argv[1].removesuffix(".asyncio"))
@@ -102,7 +102,7 @@ async def close(client: Any) -> None:
     # Only the package's own clients end their waits when they close. This does the same for any other client.
     if not isinstance(client, redislock.Redis | redislock.asyncio.Redis):
         if BLOCKING:
-            await asyncio.to_thread(threads.run, server_state.finish(client, threads.scheduler_of_process))
+            await asyncio.to_thread(thread_runtime.run, server_state.finish(client, threads.scheduler_of_process))
         else:
             await server_state.finish(client, tasks.scheduler_of_loop)
 

@@ -1,4 +1,4 @@
-"""How patient the program's client is, by its timeouts and retries."""
+"""The settings of the program's client, and how patient its timeouts and retries make it."""
 
 import ipaddress
 import math
@@ -57,6 +57,18 @@ def _silence_by_settings(client: Any, pool: Any) -> float:
     read = settings.get("socket_timeout", _default(pool.connection_class, "socket_timeout")) or math.inf
     connect = settings.get("socket_connect_timeout", _default(pool.connection_class, "socket_connect_timeout"))
     return float(max(read, connect or read))
+
+
+def all_settings_of(client: Any) -> list[dict[str, Any]]:
+    """The settings of the client's connections, and those of its Sentinels."""
+    # The client of a cluster has no pool of its own.
+    source = getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
+    settings = getattr(source, "connection_kwargs", None)
+    if not isinstance(settings, dict):
+        return []
+
+    sentinels = getattr(getattr(source, "sentinel_manager", None), "sentinels", [])
+    return [settings, *(it for sentinel in sentinels for it in all_settings_of(sentinel))]
 
 
 def _settings_of(client: Any) -> Mapping[str, Any]:

@@ -7,6 +7,8 @@ texts differs between versions, so this looks for the passwords themselves.
 import re
 from typing import Any
 
+from .client_settings import all_settings_of
+
 # A credential provider may show its password when it is printed, as a dataclass does.
 SECRET_SETTINGS = ("password", "ssl_password", "credential_provider")
 
@@ -30,19 +32,7 @@ def _pattern_of(spelling: str) -> str:
 
 
 def _secrets_of(client: Any) -> list[object]:
-    # The client of a cluster has no pool of its own.
-    source = getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
-    settings = getattr(source, "connection_kwargs", None)
-    if not isinstance(settings, dict):
-        return []
-
-    secrets = [settings[name] for name in SECRET_SETTINGS if settings.get(name)]
-
-    manager = getattr(source, "sentinel_manager", None)
-    for sentinel in getattr(manager, "sentinels", []):
-        secrets += _secrets_of(sentinel)
-
-    return secrets
+    return [settings[name] for settings in all_settings_of(client) for name in SECRET_SETTINGS if settings.get(name)]
 
 
 def _spellings_of(secret: object) -> list[str]:

@@ -74,6 +74,7 @@ return result
 """
 # The adapter's error, within the words that each server puts around the error of a script.
 _REFUSAL = re.compile(r"\[(?:@user_script: \d+: -)?([^\[]*; the script has (?:begun|done nothing))\]")
+_SCRIPT_ERROR = re.compile(r"^Error running script .*@user_script: ?\d+: -?")
 
 
 def _adapted(client: Any, text: str | bytes) -> Any:
@@ -112,6 +113,8 @@ class Replacement:
 
     def _has_not_run(self, link: Link, error: BaseException) -> bool:
         errors = link.errors
+        if "the script has begun" in str(error):
+            return False
         if isinstance(error, errors.BusyLoadingError | errors.ReadOnlyError | errors.ClusterDownError):
             return True
 
@@ -133,6 +136,11 @@ class Replacement:
         except link.errors.ResponseError as error:
             if refusal := _REFUSAL.search(str(error)):
                 raise link.errors.ResponseError(refusal[1]) from None
+
+            # Redis 6.2 puts words of its own before the error of a command.
+            inner = link.errors.ResponseError(_SCRIPT_ERROR.sub("", str(error)))
+            if str(inner) != str(error) and link.is_transient(inner):
+                raise inner from None
             raise
 
     async def _evaluate(self, link: Link, name: CommandName, script: Any, is_certain: bool) -> Any:

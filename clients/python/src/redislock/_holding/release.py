@@ -14,6 +14,7 @@ A release that is already in the network can't be stopped.
 
 import weakref
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -22,9 +23,12 @@ from .._connecting.client_library import CommandName, NotSent, is_overwritten
 from .._connecting.link import Call, time_left
 from .._connecting.replies import confirms
 from .._connecting.retries import Retries
-from .._connecting.runtime_interface import Command
+from .._connecting.runtime_interface import Address, Command
 from .._connecting.server_state import Server
 from .lease import Lease, Sender
+
+# For so many seconds, the release of a signal handler waits for a client that the handler may have interrupted.
+INTERRUPTED_CLIENT_TIME = 0.5
 
 
 class Release:
@@ -46,6 +50,11 @@ class Release:
         # The client may try to connect for minutes, or wait for a reply for ever.
         limit = link.attempt_limit or STALL
         retries = None
+
+        if not self.is_repeat and link.is_client_interrupted():
+            if (held := await self._send_from_handler(server, command, limit, began)) is not None:
+                return held
+            limit = time_left(limit, began)
 
         while True:
             name = self._new_name(command[0])
@@ -84,6 +93,55 @@ class Release:
 
             limit = await retries.pause(limit) or limit
             server = link.server()
+
+    async def _send_from_handler(self, server: Server, command: Command, limit: float, began: float) -> bool | None:
+        """Returns whether the lock was held, or None if further attempts have to show that.
+
+        A signal handler may have interrupted its thread inside a mutex of the client. The worker thread that sends the
+        release would then wait for the handler, and the handler for it. A private connection needs no such mutex.
+        """
+        lease = self.lease
+        link = lease.link
+        name = self._new_name(command[0])
+
+        try:
+            reply = await link.send(server.gate, (name, *command[1:]), min(INTERRUPTED_CLIENT_TIME, limit / 2))
+            lease.may_be_released |= name.sent > 1
+            return confirms(link, name, reply, lease.fence)
+        except (NotSent, link.errors.ResponseError, *link.trouble) as error:
+            name.cancel()
+            lease.may_be_released |= link.may_have_run(name, error)
+            if not isinstance(error, link.errors.TimeoutError):
+                return None
+        finally:
+            self.is_repeat = True
+
+        with suppress(NotSent, link.errors.ResponseError, *link.trouble):
+            held = await link.within(time_left(limit, began) / 2, self._send_privately(server, command))
+            # A private connection may lack the client's key prefix or database.
+            return held if held or not link.may_redirect() else None
+        return None
+
+    async def _send_privately(self, server: Server, command: Command) -> bool:
+        lease = self.lease
+        link = lease.link
+        # Asking Sentinel would need the client's mutexes again.
+        primary = getattr(link.pool, "master_address", None)
+        connection = await link.connect(server.database, address=primary and Address(*primary))
+        send = partial(connection.call, limit=STALL)
+
+        try:
+            name = self._new_name(command[0])
+            if not await lease.is_reached_by(connection) or not await self._applies(link.keys, send):
+                return False
+
+            try:
+                return await lease.ask((name, *command[1:]), send)
+            except link.trouble:
+                lease.may_be_released = True
+                raise
+        finally:
+            await connection.close()
 
     async def send_for_each_key(self, send: Sender) -> bool:
         """Makes one attempt, and returns whether each key was held. Raises `NotSent` if a command was stopped."""

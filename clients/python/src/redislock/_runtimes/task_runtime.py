@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any
 
-from .._clock import STALL, now
+from .._clock import STALL
 from .._connecting.runtime_interface import SHORT, Alarm, Connection, Runtime, Signal
 
 
@@ -69,16 +69,8 @@ class TaskConnection(Connection):
         self.raw.socket_timeout = None if len(data) < SHORT else STALL
         await self.raw.send_packed_command([data], check_health=False)
 
-    async def _read(self, limit: float | None) -> Any:
+    async def _read_once(self, limit: float | None) -> Any:
         self.raw.socket_timeout = limit
-        began = now()
-        try:
-            return await self.raw.read_response(disconnect_on_error=False)
-        except self._errors.TimeoutError:
-            # A timer that fires much too late shows that the program blocked the loop. The reply may be there.
-            if limit is None or now() < began + limit + 0.1:
-                raise
-        self.raw.socket_timeout = 0.5
         return await self.raw.read_response(disconnect_on_error=False)
 
     async def close(self) -> None:
@@ -116,7 +108,6 @@ class TaskRuntime(Runtime):
         return task
 
     def call(self, notice: Callable[[], object]) -> None:
-        # The stand-in's thread may find that a lease is lost.
         self.loop.call_soon_threadsafe(notice)
 
     def signal(self) -> Signal:
