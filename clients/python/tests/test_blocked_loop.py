@@ -5,6 +5,7 @@ import gc
 import os
 import threading
 import time
+import warnings
 import weakref
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -222,6 +223,22 @@ def test_a_loop_for_each_call_leaves_no_threads_or_descriptors(one_server: Serve
     gc.collect()
     assert not loops
     assert len(os.listdir("/dev/fd")) <= descriptors
+
+
+def test_a_dropped_loop_leaves_no_coroutine_that_was_never_awaited(one_server: Server) -> None:
+    async def call() -> None:
+        async with redislock.asyncio.Redis(port=one_server.port) as client, client.lock(KEY):
+            pass
+
+    loop = asyncio.new_event_loop()
+    loop.run_until_complete(call())
+
+    # The garbage collector takes these two steps in any order.
+    with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
+        loop._redislock._end.__del__()
+        loop.close()
+
+    assert not caught
 
 
 @one_client
