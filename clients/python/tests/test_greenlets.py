@@ -288,7 +288,7 @@ def test_greenlets_that_run_handle_an_outage_without_the_thread(proxy: Proxy, pa
 @pytest.mark.parametrize("patch", ["gevent", "gevent-sockets", "eventlet"])
 def test_asyncio_releases_just_after_the_threads_renewal(one_server: Server, patch: str) -> None:
     body = """
-        loop = asyncio.new_event_loop()
+        loop = new_loop()
         lock = redislock.asyncio.Redis(port=port).lock(key, ttl=ttl)
         assert loop.run_until_complete(lock.acquire())
 
@@ -314,7 +314,7 @@ def test_asyncio_releases_just_after_the_threads_renewal(one_server: Server, pat
 )
 def test_a_stall_leaves_no_thread_or_descriptor(one_server: Server, patch: str, is_async: bool) -> None:
     body = """
-        loop = asyncio.new_event_loop()
+        loop = new_loop()
         do = loop.run_until_complete if is_async else lambda result: result
         lock = (redislock.asyncio if is_async else redislock).Redis(port=port).lock(key, ttl=ttl)
         do(lock.locked())
@@ -372,6 +372,28 @@ def test_a_forked_child_does_none_of_its_parents_work(one_server: Server, patch:
         assert program.finish() == ""
 
 
+@both_patches
+def test_a_fork_while_the_thread_holds_its_mutex_does_not_stop_the_child(one_server: Server, patch: str) -> None:
+    body = """
+        from redislock._runtimes.native_threads import native_sleep, spawn_native
+
+        server = redislock.Redis(port=port).lock(key)._link.server()
+        command_in_flight = server.gate.try_enter()
+        held = []
+        spawn_native("holder", lambda: held.append(server.runtime.native_mutex.acquire()) or native_sleep(600))
+        while not held:
+            time.sleep(0.01)
+
+        if os.fork():
+            os._exit(0)
+
+        server.gate.leave(command_in_flight)
+        print("done", flush=True)
+    """
+    with running(patch, body, port=one_server.port, key=KEY) as program:
+        program.expect("done")
+
+
 @pytest.mark.parametrize(("patch", "is_async"), [("gevent", False), ("eventlet", False), ("none", True)])
 def test_python_exits_only_when_the_thread_has_left_the_client_library(
     one_server: Server, patch: str, is_async: bool
@@ -393,7 +415,7 @@ def test_python_exits_only_when_the_thread_has_left_the_client_library(
                     print("left", flush=True)
 
         lock = redislock.Lock(library.Redis.from_url(url, connection_class=Slow), key, ttl=ttl)
-        assert asyncio.new_event_loop().run_until_complete(lock.acquire()) if is_async else lock.acquire()
+        assert new_loop().run_until_complete(lock.acquire()) if is_async else lock.acquire()
         while not inside and not lock.lost:
             pause(1000)
     """
