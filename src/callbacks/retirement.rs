@@ -9,6 +9,7 @@ use crate::server::files::{self, Files};
 use crate::server::settings::{self, RETIRE};
 use crate::shared::{clock, removed_locks, timers};
 use crate::state::{self, State};
+use redislock_core::quorum::Protection;
 use std::ffi::CStr;
 
 /// Puts the setting into force.
@@ -23,7 +24,7 @@ pub(super) fn configure(state: &mut State) {
     }
 }
 
-/// A quarantine that a previous primary has imposed has no setting that could turn its beacons and records off.
+/// A quarantine that a previous primary has imposed has no setting that could turn its beacons off.
 pub(super) fn tick() {
     if RETIRE.is_on() {
         state::with(|state| state.quorum.forget_imposed_quarantine(clock().now()));
@@ -33,7 +34,7 @@ pub(super) fn tick() {
 /// Whether the module has nothing to store any more, not even the token counter.
 pub(super) fn is_complete(state: &State) -> bool {
     RETIRE.is_on()
-        && !state.quorum.uses_quarantine()
+        && matches!(state.quorum.protection(), Protection::None | Protection::Automatic)
         && value::count() + removed_locks().evicted().count() == 0
 }
 

@@ -22,6 +22,9 @@ pub(super) const AFTER_KEYS: c_int = raw::REDISMODULE_AUX_AFTER_RDB as c_int;
 
 const MARK: u64 = 0;
 
+/// The number after the token. Dumps of 0.10.0 and earlier can have the end of a quarantine there, which a load skips.
+const UNUSED: u64 = 0;
+
 /// The address of the lock that was last read from a dump. It is only compared, never followed.
 static LAST_LOADED: AtomicUsize = AtomicUsize::new(0);
 
@@ -102,7 +105,7 @@ fn save_aux(io: Io<'_>, when: c_int, is_required: bool) {
 
 fn save_aux_data(io: Io<'_>, aux_data: &AuxData) {
     io.save_number(aux_data.fence);
-    io.save_number(aux_data.quarantine);
+    io.save_number(UNUSED);
     io.save_number(aux_data.evicted.len() as u64);
 
     for (key, lock) in &aux_data.evicted {
@@ -184,12 +187,12 @@ fn load_aux_data(io: Io<'_>, encoding: c_int) -> AuxData {
         return AuxData { fence, ..AuxData::default() };
     }
 
-    let quarantine = io.load_number();
+    let _unused = io.load_number();
     let count = io.load_number();
     let evicted = (0..count).map_while(|_| {
         let db = Db(u32::try_from(io.load_number()).ok()?);
         Some((KeyBuf { db, name: io.load_bytes()?.into() }, io.load_bytes()?))
     });
 
-    AuxData { fence, quarantine, evicted: evicted.collect() }
+    AuxData { fence, evicted: evicted.collect() }
 }

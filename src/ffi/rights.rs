@@ -78,9 +78,6 @@ calls! {
     );
     /// Sends the running command to replicas and to the AOF as it is.
     replicate_command() = RedisModule_ReplicateVerbatim();
-    /// Appends a LOCK.APPLY with an empty key to this server's own AOF, and sends it to no replica.
-    append_to_aof(text: &CStr) =
-        RedisModule_Replicate(REDISLOCK_APPLY.as_ptr(), c"ccR".as_ptr(), c"".as_ptr(), text.as_ptr());
     /// Publishes a keyspace event for clients and other modules.
     notify(class: c_int, event: &CStr, key: Str<'_>) =
         RedisModule_NotifyKeyspaceEvent(class, event.as_ptr(), key.raw());

@@ -2,6 +2,7 @@
 
 use super::rule::Rule;
 use super::server::{Quorum, Role};
+use super::types::Protection;
 
 /// How the server would answer a replica's PSYNC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +30,14 @@ pub enum SyncRefusal {
 impl<T> Quorum<T> {
     /// Whether a replica that has started from a file must get a full sync.
     pub fn needs_full_sync_after_start(&self) -> bool {
-        self.has_replicas() && self.rules.has(Rule::FullSyncAfterStart)
+        self.protection() == Protection::Majority && self.rules.has(Rule::FullSyncAfterStart)
     }
 
     /// Whether this replica must get a full sync from the next primary that it is pointed to.
     pub fn needs_full_sync_from_next_primary(&self) -> bool {
-        self.is_unproven && self.has_replicas() && self.rules.has(Rule::FullSyncWhileUnproven)
+        self.is_unproven
+            && self.protection() == Protection::Majority
+            && self.rules.has(Rule::FullSyncWhileUnproven)
     }
 }
 
@@ -42,7 +45,9 @@ impl<T> Quorum<T> {
 impl<T> Quorum<T> {
     /// Whether this server may give a replica a full sync.
     pub fn may_give_full_sync(&self) -> bool {
-        self.is_primary() || !self.has_replicas() || !self.rules.has(Rule::NoFullSyncFromReplica)
+        self.is_primary()
+            || self.protection() != Protection::Majority
+            || !self.rules.has(Rule::NoFullSyncFromReplica)
     }
 
     /// Whether this server may answer a replica's PSYNC now. Only with the setting `replicas`.

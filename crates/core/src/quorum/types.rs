@@ -34,6 +34,19 @@ pub enum QuarantineMode {
     Yes,
 }
 
+/// How a server keeps a restart or a failover from giving two holders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protection {
+    /// Not at all: `quarantine no`.
+    None,
+    /// By `quarantine auto`. Until it has had a quarantine, it adds nothing to its replication stream.
+    Automatic,
+    /// By `quarantine yes`, or as if it had that setting, because its previous primary had the setting `replicas`.
+    Strict,
+    /// By the setting `replicas`.
+    Majority,
+}
+
 /// The slots of a primary in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Slots {

@@ -2,8 +2,8 @@
 //!
 //! All short histories are tried. In none may a server grant while a lease runs that it has lost.
 
-use crate::quorum::{Loaded, QuarantineMode, Quorum, Settings};
-use crate::time::{Millis, Offset};
+use crate::quorum::{QuarantineMode, Quorum, Settings};
+use crate::time::Millis;
 use std::collections::HashSet;
 use std::vec;
 use std::vec::Vec;
@@ -11,7 +11,6 @@ use std::vec::Vec;
 const QUARANTINE_TIME: u64 = 1_000;
 const SETTINGS: Settings = Settings { replicas: 0, max_ttl: 60_000, quarantine_time: QUARANTINE_TIME };
 const WITH_REPLICAS: Settings = Settings { replicas: 1, ..SETTINGS };
-const OFFSET: Offset = Offset(1_000_000);
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -54,29 +53,35 @@ struct Server {
     quorum: Quorum<()>,
     /// The grants that it has, by their index in [`World::deadlines`].
     grants: Vec<usize>,
-    /// The last end of a quarantine in its AOF.
-    end_in_aof: u64,
+    /// What its lease file says: until when it may lack leases, and whether a full sync has outdated its AOF.
+    lost: Option<Millis>,
+    has_had_full_sync: bool,
 }
 
 impl Server {
-    fn start(now: Millis, is_primary: bool, aof: Option<&Self>) -> Self {
+    fn new(quorum: Quorum<()>, grants: Vec<usize>) -> Self {
+        Self { quorum, grants, lost: None, has_had_full_sync: false }
+    }
+
+    fn start(now: Millis, is_primary: bool, files: Option<&Self>) -> Self {
         let mut quorum = Quorum::new(SETTINGS, is_primary);
         quorum.configure(SETTINGS, QuarantineMode::Yes, now);
         quorum.started(now);
 
-        let Some(aof) = aof else { return Self { quorum, grants: Vec::new(), end_in_aof: 0 } };
+        let Some(files) = files else { return Self::new(quorum, Vec::new()) };
+        let lost = files.lost.map(|end| end.min(now.plus(QUARANTINE_TIME)));
 
         quorum.loading();
-        quorum.set_stored_end(aof.end_in_aof);
-        quorum.loaded(Loaded::SyncedAof, now, OFFSET);
-        Self { quorum, ..aof.clone() }
+        if !files.has_had_full_sync {
+            quorum.starts_with_every_grant(lost, now);
+        }
+        quorum.starts_without_leases_until(lost);
+
+        Self::new(quorum, files.grants.clone())
     }
 
-    fn write_aof(&mut self) {
-        if let Some(end) = self.quorum.end_to_store(OFFSET) {
-            self.end_in_aof = end;
-            self.quorum.set_stored_end(end);
-        }
+    fn write_lease_file(&mut self, now: Millis) {
+        self.lost = self.quorum.lacks_leases_until(now);
     }
 }
 
@@ -148,29 +153,26 @@ impl World {
                 quorum.started(self.now);
                 quorum.configure(SETTINGS, QuarantineMode::Yes, self.now);
 
-                self.primary = Server { quorum, grants: Vec::new(), end_in_aof: 0 };
+                self.primary = Server::new(quorum, Vec::new());
             }
             Step::Age => self.now = Millis(now + 2 * QUARANTINE_TIME / 3),
         }
 
-        self.primary.write_aof();
-        self.replica.write_aof();
+        self.primary.write_lease_file(self.now);
+        self.replica.write_lease_file(self.now);
     }
 
-    /// A full sync that becomes the base of the replica's AOF, as on Valkey.
     fn sync(&mut self) {
         let replica = &mut self.replica;
         replica.grants.clone_from(&self.primary.grants);
-        replica.end_in_aof = self.primary.quorum.stored_end();
+        replica.has_had_full_sync = true;
 
         replica.quorum.loading();
-        replica.quorum.set_stored_end(replica.end_in_aof);
-        replica.quorum.loaded(Loaded::FullSync, self.now, OFFSET);
+        replica.quorum.synced();
         replica.quorum.linked(self.now);
 
         self.primary.quorum.greet_replica();
         replica.quorum.hear(self.primary.quorum.take_beacon(self.now).unwrap(), self.now);
-        replica.write_aof();
     }
 
     fn is_in_quarantine(&self) -> bool {
