@@ -47,17 +47,17 @@ fn framed(input: &[u8]) -> Vec<u8> {
     file
 }
 
-/// Starts from a file, and returns why it has a quarantine and which leases it restores.
+/// Starts from a file, and returns why it has a quarantine and which leases it recovers.
 fn start(disk: &mut Disk) -> (Option<Doubt>, Vec<(KeyBuf, Owner)>) {
     let mut file = LeaseFile::new(Boot::new(b"1", Millis(1_000)), 30_000, RandomState::new(), |_| 0);
     let Disk(bytes) = &*disk;
     let mut units = bytes.chunks(UNIT);
 
     file.read(|out| out.extend(units.next().unwrap_or_default()), NOW, Offset(0));
-    file.begin(false, NOW);
+    file.begin(false, None, NOW);
     file.take_writes().carry_out(disk).expect("this disk has no faults");
 
-    let leases = file.take_unrestored(usize::MAX).into_iter().map(|lease| (lease.key, lease.owner));
+    let leases = file.take_unrecovered(usize::MAX).into_iter().map(|lease| (lease.key, lease.owner));
     (file.missing().map(|(_, doubt)| doubt), leases.collect())
 }
 

@@ -39,6 +39,6 @@ fn name(event: Event) -> Option<&'static CStr> {
         Event::Expired => c"lock.lapsed",
         Event::Revoked => c"lock.revoked",
         Event::Closed => c"lock.closed",
-        Event::TtlCorrected | Event::Resent | Event::Restored => return None,
+        Event::TtlCorrected | Event::Resent | Event::Recovered => return None,
     })
 }

@@ -1,0 +1,57 @@
+//! Which leases a dump may contain. If one of them ends, only its entry keeps a start from bringing it back.
+//!
+//! No event says which snapshot becomes the dump: a child may fail, or write an AOF or a full sync. So the file reckons with two
+//! snapshots, the one that is known to be saved and the last one. When the next one begins, one of the two no longer matters.
+
+use crate::coverage::Snapshot;
+use crate::lock::Lease;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Snapshots {
+    saved: Snapshot,
+    last: Snapshot,
+}
+
+/// Which of the two snapshots contain a lease that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Dumped {
+    in_saved: bool,
+    in_last: bool,
+}
+
+impl Snapshots {
+    /// The server has loaded a dump with these leases.
+    pub(super) fn loaded(snapshot: Snapshot) -> Self {
+        Self { saved: snapshot, last: snapshot }
+    }
+
+    /// The last snapshot. It contains each running lease of the saved one, too.
+    pub(super) fn last(&self) -> Snapshot {
+        self.last
+    }
+
+    /// Another snapshot begins. `is_last_saved` says whether the one before has become the dump.
+    pub(super) fn begin(&mut self, snapshot: Snapshot, is_last_saved: bool) {
+        if is_last_saved {
+            self.saved = self.last;
+        }
+        self.last = snapshot;
+    }
+
+    /// Which snapshots contain a lease that ends now; `None` if neither does.
+    pub(super) fn containing(&self, lease: &Lease) -> Option<Dumped> {
+        self.last.may_contain(lease).then(|| Dumped { in_saved: self.saved.may_contain(lease), in_last: true })
+    }
+}
+
+impl Dumped {
+    /// For the entries of the previous process, whose dump this one has loaded.
+    pub(super) const IN_BOTH: Self = Self { in_saved: true, in_last: true };
+
+    /// The same after [`Snapshots::begin`]; `None` if no dump can contain the lease any more.
+    pub(super) fn after_next(self, is_last_saved: bool) -> Option<Self> {
+        let in_saved = if is_last_saved { self.in_last } else { self.in_saved };
+
+        in_saved.then_some(Self { in_saved, in_last: false })
+    }
+}
