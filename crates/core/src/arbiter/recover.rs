@@ -62,7 +62,9 @@ fn change_for(lock: Option<&Lock>, unrecovered: &Unrecovered, now: Millis) -> Op
     };
 
     let others = rivals(lock, owner, lease).map(|(_, lease)| lease);
-    if !lease.runs(now) || own.into_iter().chain(others).any(|other| other.runs(now) && other.fence > lease.fence) {
+    if !lease.runs(now)
+        || own.into_iter().chain(others).any(|other| other.runs(now) && other.fence > lease.fence)
+    {
         return None;
     }
 

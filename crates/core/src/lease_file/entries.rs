@@ -53,7 +53,15 @@ impl<S: BuildHasher> Entries<S> {
     pub(super) fn new(hasher: S, hash_slot_of: fn(&[u8]) -> u16) -> Self {
         let (running, ended, superseded) = Default::default();
 
-        Self { hasher, hash_slot_of, running, ended, superseded, space: Space::new(), shortest_span: u64::MAX }
+        Self {
+            hasher,
+            hash_slot_of,
+            running,
+            ended,
+            superseded,
+            space: Space::new(),
+            shortest_span: u64::MAX,
+        }
     }
 
     pub(super) fn has_running(&self) -> bool {
@@ -128,7 +136,8 @@ impl<S: BuildHasher> Entries<S> {
     /// The database of a holder's entry, if only one has this name and owner.
     pub(super) fn only_database(&self, name: &[u8], owner: &[u8]) -> Option<Db> {
         let hash = self.hash(name, owner);
-        let mut matching = self.running.range(HolderId { hash, db: Db(0) }..=HolderId { hash, db: Db(u32::MAX) });
+        let mut matching =
+            self.running.range(HolderId { hash, db: Db(0) }..=HolderId { hash, db: Db(u32::MAX) });
         let (id, _) = matching.next()?;
 
         matching.next().is_none().then_some(id.db)
@@ -191,7 +200,13 @@ impl<S: BuildHasher> Entries<S> {
     }
 
     /// Writes the entry of a lease that has ended, in place of that of an earlier end of the same holder.
-    pub(super) fn put_ended(&mut self, entry: &Entry<'_>, content: &[u8], dumped: Dumped, writes: &mut Writes) {
+    pub(super) fn put_ended(
+        &mut self,
+        entry: &Entry<'_>,
+        content: &[u8],
+        dumped: Dumped,
+        writes: &mut Writes,
+    ) {
         let extent = self.space.allocate(units_for(content.len()));
 
         writes.set_entry(extent, content);

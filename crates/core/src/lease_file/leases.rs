@@ -34,7 +34,15 @@ impl<S: BuildHasher> LeaseFile<S> {
     }
 
     /// A holder has changed. `old` is the lease that it had.
-    pub fn note(&mut self, key: Key<'_>, owner: &[u8], old: Option<&Lease>, change: Change, now: Millis, offset: Offset) {
+    pub fn note(
+        &mut self,
+        key: Key<'_>,
+        owner: &[u8],
+        old: Option<&Lease>,
+        change: Change,
+        now: Millis,
+        offset: Offset,
+    ) {
         match (change, old) {
             (Change::Set(lease), _) => self.note_lease(key, owner, lease, now, offset),
             (Change::Removed, Some(old)) => self.note_end(Some(key.db), key.name, owner, old),
@@ -49,7 +57,14 @@ impl<S: BuildHasher> LeaseFile<S> {
         }
     }
 
-    pub(super) fn note_lease(&mut self, key: Key<'_>, owner: &[u8], lease: Lease, now: Millis, offset: Offset) {
+    pub(super) fn note_lease(
+        &mut self,
+        key: Key<'_>,
+        owner: &[u8],
+        lease: Lease,
+        now: Millis,
+        offset: Offset,
+    ) {
         // The holder of a session lease can't go on after a crash, which closes its connection.
         let is_worth_keeping = self.keeps_short_leases && !is_young(&lease, now) && !is_bound(&lease);
 
@@ -73,7 +88,8 @@ impl<S: BuildHasher> LeaseFile<S> {
 
     /// Gives a lease an entry, and leaves the header alone. That is enough for a lease that was just recovered.
     pub fn write_entry(&mut self, key: Key<'_>, owner: &[u8], lease: Lease, now: Millis, offset: Offset) {
-        let entry = Entry { kind: self.kind_of(&lease, now), key, owner, remembered: Remembered::Lease(lease) };
+        let entry =
+            Entry { kind: self.kind_of(&lease, now), key, owner, remembered: Remembered::Lease(lease) };
 
         // The coverage knows the other leases by their age.
         if is_young(&lease, now) {

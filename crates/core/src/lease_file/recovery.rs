@@ -48,7 +48,12 @@ impl<S: BuildHasher> LeaseFile<S> {
 
         from_key
             .take_while(|((other, _), _)| other.as_key() == key)
-            .map(|((key, owner), remembered)| Unrecovered { key: key.clone(), owner: owner.clone(), remembered: *remembered, data })
+            .map(|((key, owner), remembered)| Unrecovered {
+                key: key.clone(),
+                owner: owner.clone(),
+                remembered: *remembered,
+                data,
+            })
             .collect()
     }
 

@@ -40,7 +40,9 @@ impl Snapshots {
 
     /// Which snapshots contain a lease that ends now; `None` if neither does.
     pub(super) fn containing(&self, lease: &Lease) -> Option<Dumped> {
-        self.last.may_contain(lease).then(|| Dumped { in_saved: self.saved.may_contain(lease), in_last: true })
+        self.last
+            .may_contain(lease)
+            .then(|| Dumped { in_saved: self.saved.may_contain(lease), in_last: true })
     }
 }
 
