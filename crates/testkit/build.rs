@@ -1,5 +1,5 @@
 //! Builds what tests need in C: the clock that they put servers on, a record of what was synced,
-//! a faulty disk, a slow resolver, and modules that stand beside the one under test.
+//! a faulty disk, a slow resolver, a slow exit, and modules that stand beside the one under test.
 //! The C compiler is the one that links Rust programs anyway.
 
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ fn main() {
     build("listener.c", "REDISLOCK_LISTENER_MODULE");
     build("search.c", "REDISLOCK_SEARCH_MODULE");
     build("slow_dns.c", "REDISLOCK_SLOW_DNS_LIBRARY");
+    build("slow_exit.c", "REDISLOCK_SLOW_EXIT_LIBRARY");
 }
 
 /// Builds a shared object, and tells the package its path by a variable.

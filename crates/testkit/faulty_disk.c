@@ -1,7 +1,7 @@
-/* A disk that stalls or is full for the lease file: preloaded into servers by Builder::faulty_disk (src/disk.rs).
+/* A disk that stalls, is slow or is full for the lease file: preloaded into servers by Builder::faulty_disk (src/disk.rs).
  *
  * Only the module writes with pwrite. While the server's folder has a file "frozen", that call and fdatasync block. While it has
- * a file "full", pwrite can't make a file longer. */
+ * a file "full", pwrite can't make a file longer. While it has a file "slow", both calls take longer. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -9,13 +9,14 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static void wait_while_frozen(void) {
+static void wait_for_disk(useconds_t if_slow) {
     while (access("frozen", F_OK) == 0) usleep(1000);
+    if (access("slow", F_OK) == 0) usleep(if_slow);
 }
 
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
     struct stat file;
-    wait_while_frozen();
+    wait_for_disk(5000);
 
     if (access("full", F_OK) == 0 && fstat(fd, &file) == 0 && position + (off64_t)count > file.st_size) {
         errno = ENOSPC;
@@ -24,9 +25,12 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
     return syscall(SYS_pwrite64, fd, bytes, count, position);
 }
 
+/* The next definition may be that of disk.c. */
 int fdatasync(int fd) {
-    wait_while_frozen();
-    return (int)syscall(SYS_fdatasync, fd);
+    int (*next)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
+
+    wait_for_disk(300000);
+    return next(fd);
 }
 
 /* Valkey loads modules so that they find libc before this library. */

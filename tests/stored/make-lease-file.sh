@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Stores the lease file that a module leaves in a crash, with a lease of each kind.
-# usage: make-lease-file.sh REDIS-SERVER MODULE FOLDER
+# Stores the lease file that a module leaves in a crash, with an entry of each kind, and the dump that has its ended lease.
+# usage: make-lease-file.sh REDIS-SERVER MODULE FOLDER        (Redis 6.2, so that every later server can load the dump)
 set -euo pipefail
 server=$1 module=$(readlink -f "$2") out=$3 port=${PORT:-7311}
 
@@ -13,7 +13,20 @@ pid=$!
 trap 'kill -9 "$pid"; wait "$pid" 2>/dev/null || true; rm -r "$dir"' EXIT
 sleep 1
 
-redis-cli -p "$port" <<END
+commands() {
+    cat <<END
+LOCK.ACQUIRE ended alice $ttl
+SAVE
+LOCK.RELEASE ended alice
+LOCK.ACQUIRE renewed alice 30000
+END
+
+    # A short lease gets an entry only when it is older than a second.
+    sleep 2
+
+    cat <<END
+LOCK.RENEW renewed alice 30000
+LOCK.ACQUIRE session alice $ttl SESSION
 LOCK.ACQUIRE plain alice $ttl
 LOCK.ACQUIRE gone alice $ttl
 LOCK.ACQUIRE nested alice $ttl
@@ -28,6 +41,11 @@ SELECT 0
 LOCK.RELEASE gone alice
 END
 
-sleep 1
-mkdir -p "$out"
-cp "$dir/.redislock-$port.leases.rdb" "$out/leases.rdb"
+    # The session lasts only until this function returns.
+    sleep 1
+    mkdir -p "$out"
+    cp "$dir/.redislock-$port.leases" "$out/leases"
+    cp "$dir/dump.rdb" "$out/"
+}
+
+commands | redis-cli -p "$port"

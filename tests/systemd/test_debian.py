@@ -197,7 +197,7 @@ def test_the_lease_file_works_in_debians_sandbox(hosts: list[Host]) -> None:
     token = send("LOCK.ACQUIRE unsaved ben 600000")
     assert token.isdigit(), "a clean restart has begun a quarantine"
 
-    lease_file = host.file(f"/var/lib/{host.family}/.redislock-6379.leases.rdb")
+    lease_file = host.file(f"/var/lib/{host.family}/.redislock-6379.leases")
     eventually("the lease is on disk", lambda: b"unsaved" in lease_file.read_bytes())
     host.run(f"systemctl kill --signal KILL {unit}; systemctl restart {unit}")
 

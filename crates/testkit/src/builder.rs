@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::clock::{self, Clock};
 use crate::disk;
 use crate::login;
+use crate::power;
 use crate::server::Server;
 use crate::version::Version;
 
@@ -169,16 +170,22 @@ impl Builder {
         self.preload(clock::LIBRARY).env("REDISLOCK_CLOCK", clock.file().display().to_string())
     }
 
-    /// Records what the server syncs, for [`Server::lose_power`].
+    /// Records what the server syncs, for [`Server::lose_power`] and [`Server::reboot`].
     #[must_use]
     pub fn can_lose_power(self) -> Self {
-        self.preload(disk::LIBRARY)
+        self.preload(power::LIBRARY)
     }
 
     /// Lets [`Server::set_disk_fault`] make writes of the lease file stall or fail.
     #[must_use]
     pub fn faulty_disk(self) -> Self {
         self.preload(disk::FAULTY_LIBRARY)
+    }
+
+    /// Keeps the process from ending after its shutdown, until it is killed. Its port is closed by then, but not its files.
+    #[must_use]
+    pub fn slow_exit(self) -> Self {
+        self.preload(env!("REDISLOCK_SLOW_EXIT_LIBRARY"))
     }
 
     fn preload(mut self, library: &str) -> Self {

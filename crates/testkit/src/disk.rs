@@ -1,12 +1,8 @@
-//! Simulates power loss, and full or stalled disks.
+//! Simulates full, slow or stalled disks.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// The preload library that records each fsync. `build.rs` builds it.
-pub(crate) const LIBRARY: &str = env!("REDISLOCK_DISK_LIBRARY");
 
 /// The preload library that makes writes of the lease file stall or fail. `build.rs` builds it.
 pub(crate) const FAULTY_LIBRARY: &str = env!("REDISLOCK_FAULTY_DISK_LIBRARY");
@@ -18,6 +14,8 @@ pub enum DiskFault {
     Frozen,
     /// The lease file can't grow.
     Full,
+    /// A write of the lease file takes 5 ms, and a sync of its content 300 ms.
+    Slow,
 }
 
 /// Begins or ends a fault of the disk with this folder.
@@ -25,31 +23,10 @@ pub(crate) fn set_fault(dir: &Path, fault: DiskFault, is_on: bool) -> io::Result
     let flag = dir.join(match fault {
         DiskFault::Frozen => "frozen",
         DiskFault::Full => "full",
+        DiskFault::Slow => "slow",
     });
 
     if is_on { fs::write(flag, "") } else { fs::remove_file(flag) }
-}
-
-/// The file in which [`LIBRARY`] records the inode and length of each synced file.
-pub(crate) fn record(dir: &Path) -> PathBuf {
-    dir.join("synced")
-}
-
-/// Truncates a server's append-only files to their last synced length.
-pub(crate) fn cut_to_synced(dir: &Path) -> io::Result<()> {
-    let record = fs::read(record(dir))?;
-    let numbers: Vec<_> =
-        record.chunks_exact(8).map(|bytes| u64::from_ne_bytes(bytes.try_into().expect("8"))).collect();
-    for path in append_only_files(dir)? {
-        let file = path.metadata()?;
-        let mut entries = numbers.chunks_exact(2).filter(|entry| entry[0] == file.ino());
-        // A file that was never synced loses all its contents.
-        let synced = entries.next_back().map_or(0, |entry| entry[1]);
-        if synced < file.len() {
-            File::options().write(true).open(&path)?.set_len(synced)?;
-        }
-    }
-    Ok(())
 }
 
 /// A server's append-only files: one in `dir` before Redis 7, several in `appendonlydir` from then on.

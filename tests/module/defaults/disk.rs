@@ -1,10 +1,12 @@
-//! A disk that is frozen or full stops no client, and the lease file catches up afterwards.
+//! A disk that is frozen, slow or full stops no client, and the lease file catches up afterwards.
 
-use super::support::{assert_pauses, crash, slots_in, until_logged, until_slots};
+use super::entries::{entries_in, has_granted};
+use super::support::{assert_grants, assert_pauses, crash, until_entries, until_logged};
 use crate::hosting::full_memory::for_each;
 use crate::support::group::until_field;
-use crate::support::{info_number, pipeline};
-use redislock_testkit::{DiskFault, Holder, Server, on_every_server};
+use crate::support::{TIMEOUT, info_number, pipeline};
+use redislock_testkit::{DiskFault, Holder, Server, cmd, eventually, on_every_server};
+use std::time::{Duration, Instant};
 
 #[test]
 fn clients_are_served_and_memory_stays_bounded_while_the_disk_is_frozen_or_full() {
@@ -29,10 +31,10 @@ fn clients_are_served_and_memory_stays_bounded_while_the_disk_is_frozen_or_full(
             let before = churn(2_000);
             let growth = churn(20_000) - before;
             assert!(growth < 300_000, "{fault:?}: {growth} bytes for 10,000 leases that have ended");
-            assert_eq!(slots_in(&server.lease_file()), 0);
+            assert_eq!(entries_in(&server.lease_file()), 0);
 
             server.set_disk_fault(fault, false);
-            until_slots(&server, 1);
+            until_entries(&server, 1);
             until_field(&server, "lock_lease_file", "ok");
             until_logged(&server, "the lease file is written again");
 
@@ -68,5 +70,47 @@ fn a_server_stops_although_its_disk_is_frozen_and_then_has_a_quarantine() {
         server.set_disk_fault(DiskFault::Frozen, false);
         server.restart();
         assert_pauses(&server);
+    });
+}
+
+#[test]
+fn the_header_covers_a_lease_before_its_reply() {
+    /// After this time, the server replies although the disk has not.
+    const LONGEST_WAIT: Duration = Duration::from_millis(20);
+
+    on_every_server(|version| {
+        for _ in 0..3 {
+            let server = Server::builder(version).faulty_disk().start();
+            let mut client = server.connect();
+            client.run("PING");
+            server.set_disk_fault(DiskFault::Slow, true);
+
+            let asked = Instant::now();
+            cmd!(client, "LOCK.ACQUIRE", "k", "anna", 30_000).int();
+            let may_have_given_up = asked.elapsed() >= LONGEST_WAIT;
+
+            assert!(has_granted(&server) || may_have_given_up, "a crash now would give two holders");
+        }
+    });
+}
+
+/// The first grant after each clearing waits for the disk.
+#[test]
+fn brief_locks_let_the_header_be_cleared_at_most_once_a_second() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        let began = Instant::now();
+        let mut clearings = 0;
+
+        for _ in 0..10 {
+            assert_grants(&server);
+            std::thread::sleep(Duration::from_millis(250));
+            clearings += u64::from(!has_granted(&server));
+        }
+        assert!(clearings <= began.elapsed().as_secs() + 1, "{clearings} clearings");
+
+        eventually(TIMEOUT, || !has_granted(&server));
+        crash(&server);
+        assert_grants(&server);
     });
 }

@@ -1,6 +1,6 @@
 //! A full server evicts right before SHUTDOWN or FAILOVER. Before Redis 7.2, it does not write those locks back in time.
 
-use super::support::{crash, fail_over, pair, pause, until_slots, without_pings};
+use super::support::{crash, fail_over, pair, pause, until_entries, without_pings};
 use crate::hosting::full_memory::for_each;
 use crate::support::{TIMEOUT, info_number, pipeline, send_at_once};
 use redislock_testkit::{Builder, Fsync, Holder, Server, cmd, eventually, on_every_server, wait_in_sync};
@@ -103,12 +103,12 @@ fn a_deletion_before_a_failover_costs_no_pause_on_servers_that_do_not_evict() {
 }
 
 #[test]
-fn an_evicted_lease_keeps_its_slot() {
+fn an_evicted_lease_keeps_its_entry() {
     on_every_server(|version| {
         let server = evicting(Server::builder(version)).start();
         let mut client = server.connect();
         client.run("LOCK.ACQUIRE k anna 600000").int();
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         client.run("CONFIG SET maxmemory 1").assert_ok();
         eventually(TIMEOUT, || info_number(&mut client, "evicted_keys") > 0);

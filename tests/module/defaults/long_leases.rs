@@ -1,6 +1,7 @@
-//! A lease that outlasts a quarantine is restored after a crash, and one that has ended is not.
+//! A lease that outlasts a quarantine is recovered after a crash, and one that has ended is not.
 
-use super::support::{assert_pauses, crash, pair, pause, until_logged, until_slots};
+use super::entries::{contains, until_written};
+use super::support::{assert_pauses, crash, pair, pause, until_entries, until_logged};
 use crate::hosting::full_memory::for_each;
 use crate::support::{TIMEOUT, info_number, pipeline, skip_quarantine, waiter};
 use redislock_testkit::{
@@ -12,11 +13,11 @@ use std::fs;
 const DAY: i64 = 86_400_000;
 
 #[test]
-fn the_holder_of_a_restored_lease_renews_and_releases_it() {
+fn the_holder_of_a_recovered_lease_renews_and_releases_it() {
     on_every_server(|version| {
         let server = Server::start(version);
         let token = cmd!(server.connect(), "LOCK.ACQUIRE", "k", "anna", DAY).int();
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         crash(&server);
         assert_pauses(&server);
@@ -24,7 +25,7 @@ fn the_holder_of_a_restored_lease_renews_and_releases_it() {
 
         assert!(Holder::of(&mut client, "k").ttl > DAY - 600_000);
         assert_eq!(client.run("LOCK.RENEW k anna 600000").int(), token);
-        until_logged(&server, "long leases restored from the lease file: 1");
+        until_logged(&server, "leases recovered from the lease file: 1");
 
         skip_quarantine(&server);
         client.run("LOCK.ACQUIRE k ben 600000").assert_nil();
@@ -34,7 +35,7 @@ fn the_holder_of_a_restored_lease_renews_and_releases_it() {
 }
 
 #[test]
-fn every_kind_of_lease_is_restored_as_it_was_also_after_a_second_crash() {
+fn every_kind_of_lease_is_recovered_as_it_was_also_after_a_second_crash() {
     on_every_server(|version| {
         let server = Server::start(version);
         let large = "k".repeat(1_000);
@@ -55,7 +56,7 @@ fn every_kind_of_lease_is_restored_as_it_was_also_after_a_second_crash() {
                 &format!("LOCK.ACQUIRE {large} anna 600000"),
             ],
         );
-        until_slots(&server, 12);
+        until_entries(&server, 8);
 
         let locks = || {
             let mut client = server.connect();
@@ -78,7 +79,7 @@ fn every_kind_of_lease_is_restored_as_it_was_also_after_a_second_crash() {
 }
 
 #[test]
-fn a_short_lease_gets_a_slot_only_when_it_becomes_long() {
+fn a_young_lease_gets_an_entry_when_it_becomes_long() {
     on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
@@ -87,7 +88,7 @@ fn a_short_lease_gets_a_slot_only_when_it_becomes_long() {
             cmd!(client, "LOCK.ACQUIRE", key, "anna", 30_000).int();
         }
         pipeline(&mut client, &["LOCK.RENEW renewed anna 600000", "EXPIRE expired 600", "PERSIST persisted"]);
-        until_slots(&server, 3);
+        until_entries(&server, 3);
 
         crash(&server);
         let is_held = |key| LockInfo::of(&mut server.connect(), key).is_some();
@@ -96,12 +97,12 @@ fn a_short_lease_gets_a_slot_only_when_it_becomes_long() {
 }
 
 #[test]
-fn each_end_of_a_lease_zeroes_its_slot_on_the_primary_and_its_replica() {
+fn each_end_of_a_lease_erases_its_entry_on_the_primary_and_its_replica() {
     on_every_server(|version| {
         let (primary, replica) = pair(&Server::builder(version));
         let mut client = primary.connect();
 
-        // This lock keeps the server from being idle, which would clear all slots.
+        // This lock keeps the server from being idle, which would clear all entries.
         pipeline(&mut client, &["SELECT 5", "LOCK.ACQUIRE kept anna 600000", "SELECT 0"]);
 
         for end in [
@@ -117,18 +118,18 @@ fn each_end_of_a_lease_zeroes_its_slot_on_the_primary_and_its_replica() {
             "SWAPDB 0 1",
         ] {
             client.run("LOCK.ACQUIRE k anna 600000").int();
-            [&primary, &replica].into_iter().for_each(|server| until_slots(server, 2));
+            [&primary, &replica].into_iter().for_each(|server| until_entries(server, 2));
 
             pipeline(&mut client, &[end]);
-            [&primary, &replica].into_iter().for_each(|server| until_slots(server, 1));
+            [&primary, &replica].into_iter().for_each(|server| until_entries(server, 1));
             client.run("DEL k").int();
         }
 
         let mut session = primary.connect();
         session.run("LOCK.ACQUIRE k anna 600000 SESSION").int();
-        until_slots(&replica, 2);
+        until_entries(&replica, 2);
         drop(session);
-        [&primary, &replica].into_iter().for_each(|server| until_slots(server, 1));
+        [&primary, &replica].into_iter().for_each(|server| until_entries(server, 1));
 
         crash(&primary);
         assert_eq!(LockInfo::of(&mut primary.connect(), "k"), None);
@@ -136,14 +137,14 @@ fn each_end_of_a_lease_zeroes_its_slot_on_the_primary_and_its_replica() {
 }
 
 #[test]
-fn a_lease_that_expires_frees_its_slot() {
+fn a_lease_that_expires_frees_its_entry() {
     on_every_server(|version| {
         let server = Server::builder(version).module_args(["quarantine-time", "100"]).start();
 
         pipeline(&mut server.connect(), &["LOCK.ACQUIRE kept anna 600000", "LOCK.ACQUIRE k anna 1000"]);
         eventually(TIMEOUT, || server.connect().run("EXISTS k").int() == 0);
 
-        until_slots(&server, 1);
+        until_entries(&server, 1);
     });
 }
 
@@ -158,16 +159,14 @@ fn a_hand_off_leaves_only_the_new_holder_on_the_primary_and_its_replica() {
         ben.read().int();
 
         for server in [&primary, &replica] {
-            let has = |name: &[u8]| {
-                fs::read(server.lease_file()).unwrap().windows(name.len()).any(|bytes| bytes == name)
-            };
-            eventually(TIMEOUT, || has(b"ben") && !has(b"anna"));
+            let has = |owner| contains(&fs::read(server.lease_file()).unwrap(), owner);
+            eventually(TIMEOUT, || has("ben") && !has("anna"));
         }
     });
 }
 
 #[test]
-fn a_lock_that_moves_is_restored_at_its_new_key() {
+fn a_lock_that_moves_is_recovered_at_its_new_key() {
     on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
@@ -175,9 +174,9 @@ fn a_lock_that_moves_is_restored_at_its_new_key() {
         pipeline(&mut client, &["LOCK.ACQUIRE old anna 600000 SHARED", "LOCK.ACQUIRE old ben 600000 SHARED"]);
         pipeline(&mut client, &["RENAME old new", "MOVE new 2"]);
 
-        // This transaction follows the moves, and its slot follows theirs.
+        // This transaction follows the moves, and its entry follows theirs.
         client.run("LOCK.ACQUIRE last anna 600000").int();
-        until_slots(&server, 3);
+        until_entries(&server, 3);
 
         crash(&server);
         let mut client = server.connect();
@@ -198,16 +197,14 @@ fn the_higher_token_wins_and_other_types_stay() {
         pipeline(&mut client, &["LOCK.ACQUIRE newer anna 600000", "SET string value", "SAVE", "DEL string"]);
         pipeline(&mut client, &["LOCK.RELEASE newer anna", "LOCK.ACQUIRE newer ben 600000"]);
         client.run("LOCK.ACQUIRE string ben 600000").int();
-        eventually(TIMEOUT, || {
-            fs::read(server.lease_file()).unwrap().windows(6).any(|bytes| bytes == b"string")
-        });
+        eventually(TIMEOUT, || contains(&fs::read(server.lease_file()).unwrap(), "string"));
 
         crash(&server);
         let mut client = server.connect();
         client.run("LOCK.RENEW newer anna 600000").assert_nil();
         assert_eq!(Holder::of(&mut client, "newer").owner, b"ben");
         assert_eq!(client.run("GET string").text(), "value");
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         // Now the dump has a later holder than the lease file.
         let older_file = fs::read(server.lease_file()).unwrap();
@@ -218,13 +215,13 @@ fn the_higher_token_wins_and_other_types_stay() {
         fs::write(server.lease_file(), older_file).unwrap();
         server.restart();
 
-        until_slots(&server, 0);
+        until_entries(&server, 0);
         assert_eq!(Holder::of(&mut server.connect(), "newer").owner, b"cleo");
     });
 }
 
 #[test]
-fn a_release_in_the_aof_outranks_a_slot_that_was_not_zeroed_in_time() {
+fn a_release_in_the_aof_outranks_an_entry_that_was_not_zeroed_in_time() {
     on_every_server(|version| {
         for fsync in [Fsync::Always, Fsync::No] {
             let server = Server::builder(version).aof(fsync).start();
@@ -233,7 +230,7 @@ fn a_release_in_the_aof_outranks_a_slot_that_was_not_zeroed_in_time() {
             // The AOF has a release of the second key, too, but of an earlier lease.
             pipeline(&mut client, &["LOCK.ACQUIRE again anna 600000", "LOCK.RELEASE again anna"]);
             pipeline(&mut client, &["LOCK.ACQUIRE again anna 600000", "LOCK.ACQUIRE k anna 600000"]);
-            until_slots(&server, 2);
+            until_entries(&server, 2);
 
             let before_release = fs::read(server.lease_file()).unwrap();
             client.run("LOCK.RELEASE k anna").int();
@@ -243,8 +240,42 @@ fn a_release_in_the_aof_outranks_a_slot_that_was_not_zeroed_in_time() {
 
             server.restart();
             assert_eq!(["k", "again"].map(|key| holders(&mut server.connect(), key).len()), [0, 1]);
-            until_slots(&server, usize::from(fsync == Fsync::No));
+            until_entries(&server, usize::from(fsync == Fsync::No));
         }
+    });
+}
+
+#[test]
+fn a_hold_in_the_aof_outranks_an_entry_that_lacks_it() {
+    on_every_server(|version| {
+        let server = Server::builder(version).aof(Fsync::No).start();
+        server.connect().run("LOCK.ACQUIRE k anna 600000").int();
+        until_entries(&server, 1);
+
+        let with_one_hold = fs::read(server.lease_file()).unwrap();
+        server.connect().run("LOCK.REENTER k anna 600000").ints();
+        server.connect().run("PING");
+        server.kill9();
+        fs::write(server.lease_file(), with_one_hold).unwrap();
+
+        server.restart();
+        assert_eq!(server.connect().run("LOCK.RELEASE k anna").int(), 1);
+        assert_eq!(Holder::of(&mut server.connect(), "k").owner, b"anna");
+    });
+}
+
+#[test]
+fn a_hold_in_a_dump_does_not_outrank_an_entry_that_has_its_release() {
+    on_every_server(|version| {
+        let server = Server::start(version);
+        pipeline(
+            &mut server.connect(),
+            &["LOCK.ACQUIRE k anna 600000", "LOCK.REENTER k anna 600000", "SAVE", "LOCK.RELEASE k anna"],
+        );
+        until_written(&server);
+
+        crash(&server);
+        assert_eq!(Holder::of(&mut server.connect(), "k").holds, 1);
     });
 }
 
@@ -253,12 +284,12 @@ fn a_lease_of_a_database_that_no_longer_exists_is_dropped() {
     on_every_server(|version| {
         let mut server = Server::start(version);
         pipeline(&mut server.connect(), &["SELECT 9", "LOCK.ACQUIRE k anna 600000"]);
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         server.reconfigure(|builder| builder.config("databases", 2));
         crash(&server);
 
-        until_slots(&server, 0);
+        until_entries(&server, 0);
         assert_eq!(server.info("lock_held"), "0");
     });
 }
@@ -269,7 +300,7 @@ fn a_step_of_the_wall_clock_before_a_crash_ends_no_lease() {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         server.connect().run("LOCK.ACQUIRE k anna 600000").int();
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         server.kill9();
         clock.step(DAY);
@@ -281,13 +312,13 @@ fn a_step_of_the_wall_clock_before_a_crash_ends_no_lease() {
 }
 
 #[test]
-fn many_leases_are_restored_in_batches_and_reach_the_replica_and_the_aof() {
+fn many_leases_are_recovered_in_batches_and_reach_the_replica_and_the_aof() {
     const COUNT: usize = 10_000;
 
     on_every_server(|version| {
         let (mut primary, replica) = pair(&Server::builder(version));
         for_each(&mut primary.connect(), COUNT, |number| format!("LOCK.ACQUIRE k{number} anna 600000"));
-        until_slots(&primary, COUNT);
+        until_entries(&primary, COUNT);
 
         primary.reconfigure(|builder| builder.aof(Fsync::EverySec).aof_preamble(false));
         crash(&primary);
@@ -297,7 +328,7 @@ fn many_leases_are_restored_in_batches_and_reach_the_replica_and_the_aof() {
         assert_eq!(Holder::of(&mut client, "k9999").owner, b"anna");
         client.run("LOCK.RENEW k9998 anna 600000").int();
 
-        until_logged(&primary, &format!("long leases restored from the lease file: {COUNT}"));
+        until_logged(&primary, &format!("leases recovered from the lease file: {COUNT}"));
         wait_in_sync(&primary, &replica);
         assert_eq!(replica.connect().run("DBSIZE").int(), i64::try_from(COUNT).unwrap());
 
@@ -309,7 +340,7 @@ fn many_leases_are_restored_in_batches_and_reach_the_replica_and_the_aof() {
 }
 
 #[test]
-fn a_promoted_replica_restores_what_it_got_by_a_full_sync_and_by_the_stream() {
+fn a_promoted_replica_recovers_what_it_got_by_a_full_sync_and_by_the_stream() {
     on_every_server(|version| {
         for load in ["disabled", "swapdb"] {
             let primary = Server::start(version);
@@ -328,7 +359,7 @@ fn a_promoted_replica_restores_what_it_got_by_a_full_sync_and_by_the_stream() {
             );
             wait_in_sync(&primary, &replica);
             promote(&replica);
-            until_slots(&replica, 3);
+            until_entries(&replica, 3);
 
             replica.reconfigure(|builder| builder.config("dbfilename", "none.rdb"));
             crash(&replica);
@@ -346,11 +377,11 @@ fn a_promoted_replica_restores_what_it_got_by_a_full_sync_and_by_the_stream() {
 }
 
 #[test]
-fn a_replica_that_restarts_restores_nothing_that_its_primary_has_released() {
+fn a_replica_that_restarts_recovers_nothing_that_its_primary_has_released() {
     on_every_server(|version| {
         let (primary, replica) = pair(&Server::builder(version));
         primary.connect().run("LOCK.ACQUIRE k anna 600000").int();
-        until_slots(&replica, 1);
+        until_entries(&replica, 1);
 
         replica.kill9();
         primary.connect().run("LOCK.RELEASE k anna").int();
@@ -364,7 +395,7 @@ fn a_replica_that_restarts_restores_nothing_that_its_primary_has_released() {
 }
 
 #[test]
-fn a_node_of_a_cluster_restores_the_leases_of_its_slots_also_of_those_that_have_moved_in() {
+fn a_node_of_a_cluster_recovers_the_leases_of_its_slots_also_of_those_that_have_moved_in() {
     on_every_server(|version| {
         let cluster = Cluster::start(version, 2);
         let (from, to) = (cluster.node_for_key("{a}"), 1 - cluster.node_for_key("{a}"));
@@ -382,8 +413,8 @@ fn a_node_of_a_cluster_restores_the_leases_of_its_slots_also_of_those_that_have_
         } else {
             cluster.migrate_slot(slot_of(&moved_atomically), from, to);
         }
-        until_slots(cluster.node(from), 1);
-        until_slots(cluster.node(to), 2);
+        until_entries(cluster.node(from), 1);
+        until_entries(cluster.node(to), 2);
 
         cluster.nodes().iter().for_each(crash);
         cluster.wait_until_ok();

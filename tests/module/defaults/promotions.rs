@@ -1,7 +1,7 @@
 //! Which promotions have a quarantine, and when a primary tells its replicas of one.
 
 use super::support::{
-    assert_grants, assert_pauses, crash, fail_over, pair, pause, until_logged, until_slots, without_pings,
+    assert_grants, assert_pauses, crash, fail_over, pair, pause, until_entries, until_logged, without_pings,
 };
 use crate::support::group::{fail_over_in_cluster, until_field};
 use crate::support::{TIMEOUT, command_calls, let_tick_pass, pipeline};
@@ -100,7 +100,7 @@ fn a_crash_after_a_full_sync_does_not_trust_the_aof() {
         follow(&other, &one);
         fail_over(&one, &other);
         other.connect().run("LOCK.ACQUIRE short anna 30000").int();
-        until_slots(&other, 1);
+        until_entries(&other, 1);
 
         crash(&other);
         assert_pauses(&other);

@@ -1,8 +1,7 @@
 //! Which starts have a quarantine, and how long it is.
 
-use super::support::{
-    Q, assert_grants, assert_pauses, crash, has_granted, pause, reboot, until_logged, until_slots,
-};
+use super::entries::has_granted;
+use super::support::{assert_grants, assert_pauses, crash, pause, until_entries, until_logged};
 use crate::support::{TIMEOUT, let_tick_pass, pipeline};
 use redislock_testkit::{Builder, Fsync, Holder, Server, eventually, on_every_server};
 use std::fs;
@@ -233,46 +232,11 @@ fn io_threads_make_no_aof_trusted_where_they_reply_early() {
     on_every_server(|version| {
         let server = start_with_lease(Server::builder(version).aof(Fsync::Always).io_threads(2));
         server.connect().run("LOCK.ACQUIRE long anna 600000").int();
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         crash(&server);
 
         assert_eq!(pause(&server) > 0, version.release() >= (8, 0));
         assert_eq!(Holder::of(&mut server.connect(), "long").owner, b"anna");
-    });
-}
-
-#[test]
-fn a_power_loss_pauses_for_the_whole_time_and_a_reboot_does_not() {
-    on_every_server(|version| {
-        let server = start_with_lease(Server::builder(version).save());
-        server.terminate();
-        reboot(&server);
-
-        server.restart();
-        server.connect().run("LOCK.RELEASE k anna").int();
-        eventually(TIMEOUT, || !has_granted(&server));
-
-        server.kill9();
-        reboot(&server);
-        let restarted = Instant::now();
-        server.restart();
-
-        assert_pauses(&server);
-        assert!(pause(&server) + i64::try_from(restarted.elapsed().as_millis()).unwrap() >= Q - 2);
-        until_logged(&server, "because the machine has booted");
-    });
-}
-
-#[test]
-fn a_power_loss_with_a_synced_aof_has_no_quarantine() {
-    on_every_server(|version| {
-        let server = start_with_lease(Server::builder(version).aof(Fsync::Always).can_lose_power());
-
-        server.lose_power();
-        reboot(&server);
-        server.restart();
-
-        server.connect().run("LOCK.ACQUIRE k ben 30000").assert_nil();
     });
 }

@@ -1,7 +1,7 @@
 //! The settings that decide how long a quarantine is, and whether there is a lease file.
 
-use super::support::{assert_grants, assert_pauses, crash, pause, until_slots};
-use crate::support::TIMEOUT;
+use super::support::{assert_grants, assert_pauses, crash, pause, until_entries};
+use crate::support::{TIMEOUT, let_tick_pass, pipeline};
 use redislock_testkit::{Holder, LockInfo, Server, cmd, eventually, module_path, on_every_server};
 
 #[test]
@@ -14,11 +14,16 @@ fn the_length_of_a_quarantine_follows_the_settings() {
             ("quarantine-time 90000", "90000", "ok"),
             ("quarantine yes", "86400000", "ok"),
             ("quarantine yes max-ttl 600000", "600000", "ok"),
-            ("replicas 2", "30000", "off"),
-            ("replicas 2 quarantine yes", "30000", "off"),
-            ("replicas 2 max-ttl 600000", "600000", "off"),
-            ("replicas 2 max-ttl 86400000", "86400000", "off"),
-            ("replicas 2 max-ttl 600000 quarantine-time 1000", "1000", "off"),
+            ("quarantine no", "30000", "off"),
+            ("replicas 2", "30000", "ok"),
+            ("replicas 2 quarantine yes", "30000", "ok"),
+            ("replicas 2 quarantine no", "30000", "ok"),
+            ("replicas 2 max-ttl 600000", "600000", "ok"),
+            ("replicas 2 max-ttl 3600000", "3600000", "ok"),
+            ("replicas 2 max-ttl 600000 quarantine-time 1000", "1000", "ok"),
+            ("replicas 2 max-ttl 691200000 quarantine-time 30000", "30000", "ok"),
+            ("replicas 2 max-ttl 691200000 quarantine-time 691200000", "691200000", "ok"),
+            ("max-ttl 691200000", "30000", "ok"),
         ] {
             let server = Server::builder(version).module_args(arguments.split(' ')).start();
 
@@ -39,6 +44,61 @@ fn a_wrong_value_of_quarantine_is_refused() {
 }
 
 #[test]
+fn with_replicas_a_start_refuses_a_pause_above_an_hour_that_only_max_ttl_implies() {
+    on_every_server(|version| {
+        for max_ttl in ["3600001", "691200000"] {
+            let builder = Server::builder(version);
+            let mut builders = vec![builder.clone().module_args(["replicas", "2", "max-ttl", max_ttl])];
+            if version.has_config() {
+                builders.push(builder.config("lock.replicas", 2).config("lock.max-ttl", max_ttl));
+            }
+
+            for builder in builders {
+                let log = builder.try_start().unwrap_err();
+                assert!(log.contains("quarantine-time"), "{log}");
+            }
+        }
+    });
+}
+
+#[test]
+fn with_replicas_config_set_refuses_a_pause_above_an_hour_that_only_max_ttl_implies() {
+    on_every_server(|version| {
+        if !version.has_config() {
+            return;
+        }
+
+        for (arguments, change) in [
+            ("replicas 2", "lock.max-ttl 691200000"),
+            ("max-ttl 691200000", "lock.replicas 2"),
+            ("quarantine auto", "lock.replicas 2 lock.max-ttl 691200000"),
+            ("replicas 2 max-ttl 691200000 quarantine-time 30000", "lock.quarantine-time 0"),
+        ] {
+            let server = Server::builder(version).module_args(arguments.split(' ')).start();
+            let mut client = server.connect();
+            let settings = || {
+                ["replicas", "max-ttl", "quarantine-time"]
+                    .map(|name| cmd!(server.connect(), "CONFIG", "GET", format!("lock.{name}")))
+            };
+            let before = settings();
+
+            let refusal = client.run(&format!("CONFIG SET {change}"));
+            assert!(refusal.error().contains("quarantine-time"), "{change}: {refusal:?}");
+            assert_eq!(settings(), before, "{change}");
+
+            // A refused change must not count as "the user has set max-ttl", either.
+            client.run("CONFIG SET lock.retire no").assert_ok();
+            assert_eq!(server.info("lock_quarantine_time"), "30000", "{change}");
+
+            client
+                .run("CONFIG SET lock.replicas 2 lock.max-ttl 691200000 lock.quarantine-time 60000")
+                .assert_ok();
+            assert_eq!(server.info("lock_quarantine_time"), "60000");
+        }
+    });
+}
+
+#[test]
 fn quarantine_no_deletes_the_file_and_forgets_in_a_crash() {
     on_every_server(|version| {
         let mut server = Server::start(version);
@@ -53,13 +113,13 @@ fn quarantine_no_deletes_the_file_and_forgets_in_a_crash() {
 }
 
 #[test]
-fn quarantine_yes_restores_long_leases_too() {
+fn quarantine_yes_recovers_long_leases_too() {
     on_every_server(|version| {
         let server =
             Server::builder(version).module_args(["quarantine", "yes", "quarantine-time", "30000"]).start();
         server.connect().run("LOCK.QUARANTINE END").int();
         server.connect().run("LOCK.ACQUIRE k anna 600000").int();
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         crash(&server);
         assert_eq!(Holder::of(&mut server.connect(), "k").owner, b"anna");
@@ -85,24 +145,67 @@ fn config_set_deletes_and_creates_the_file() {
             return;
         }
 
-        for (setting, off, on) in [("lock.quarantine", "no", "auto"), ("lock.replicas", "2", "0")] {
-            let server = Server::start(version);
-            let mut client = server.connect();
-            assert_eq!(client.run("CONFIG GET lock.quarantine").pairs()[0].1.text(), "auto");
-            client.run("LOCK.ACQUIRE k anna 30000").int();
+        let server = Server::start(version);
+        let mut client = server.connect();
+        assert_eq!(client.run("CONFIG GET lock.quarantine").pairs()[0].1.text(), "auto");
+        client.run("LOCK.ACQUIRE k anna 30000").int();
 
-            cmd!(client, "CONFIG", "SET", setting, off).assert_ok();
+        for (on, off) in
+            [("lock.quarantine auto", "lock.quarantine no"), ("lock.replicas 2", "lock.replicas 0")]
+        {
+            client.run("CONFIG SET lock.quarantine no").assert_ok();
             eventually(TIMEOUT, || !server.lease_file().exists());
 
-            cmd!(client, "CONFIG", "SET", setting, on).assert_ok();
+            client.run(&format!("CONFIG SET {on}")).assert_ok();
             eventually(TIMEOUT, || server.lease_file().metadata().is_ok_and(|file| file.len() > 0));
 
-            // A primary that has had no majority may lack grants.
-            assert_eq!(pause(&server) > 0, setting == "lock.replicas");
-
-            crash(&server);
-            assert_pauses(&server);
+            client.run(&format!("CONFIG SET {off}")).assert_ok();
+            eventually(TIMEOUT, || !server.lease_file().exists());
         }
+    });
+}
+
+#[test]
+fn a_file_that_config_set_creates_covers_the_running_leases() {
+    on_every_server(|version| {
+        if !version.has_config() {
+            return;
+        }
+
+        let server = Server::start(version);
+        pipeline(&mut server.connect(), &["CONFIG SET lock.quarantine no", "LOCK.ACQUIRE k anna 30000"]);
+        eventually(TIMEOUT, || !server.lease_file().exists());
+
+        server.connect().run("CONFIG SET lock.quarantine auto").assert_ok();
+        eventually(TIMEOUT, || server.lease_file().metadata().is_ok_and(|file| file.len() > 0));
+        assert_eq!(pause(&server), 0);
+
+        crash(&server);
+        assert_pauses(&server);
+    });
+}
+
+#[test]
+fn turning_replicas_on_and_off_keeps_the_entries() {
+    on_every_server(|version| {
+        if !version.has_config() {
+            return;
+        }
+
+        let server = Server::start(version);
+        server.connect().run("LOCK.ACQUIRE k anna 600000").int();
+        until_entries(&server, 1);
+
+        server.connect().run("CONFIG SET lock.replicas 2").assert_ok();
+        let_tick_pass(&server);
+        server.connect().run("CONFIG SET lock.replicas 0").assert_ok();
+
+        // A primary that has had no majority may lack grants.
+        assert!(pause(&server) > 0);
+
+        crash(&server);
+        assert_pauses(&server);
+        assert_eq!(Holder::of(&mut server.connect(), "k").owner, b"anna");
     });
 }
 
@@ -116,7 +219,7 @@ fn a_module_that_is_loaded_at_run_time_reads_the_file() {
         load();
         assert_grants(&server);
         server.connect().run("LOCK.ACQUIRE k anna 600000").int();
-        until_slots(&server, 1);
+        until_entries(&server, 1);
 
         crash(&server);
         load();

@@ -1,21 +1,12 @@
 //! What the tests of the default settings share.
 
+pub(super) use super::entries::until_entries;
 use crate::support::{TIMEOUT, info_number};
-use crc::{CRC_32_ISCSI, Crc};
-use redislock_testkit::{Builder, Server, Version, eventually, wait_in_sync};
-use std::fs;
-use std::path::Path;
+use redislock_testkit::{Builder, Server, Version, eventually, holders, wait_in_sync};
+use std::time::Duration;
 
 /// The default length of a quarantine, in milliseconds.
 pub(super) const Q: i64 = 30_000;
-
-/// The size of the header, and of most slots.
-pub(super) const UNIT: usize = 256;
-
-/// Where the header's content begins, and where it has the boot and `granted`.
-const CONTENT: usize = 12;
-const BOOT: usize = 32;
-const GRANTED: usize = 48;
 
 /// How much is left of a server's quarantine.
 pub(super) fn pause(server: &Server) -> i64 {
@@ -47,33 +38,19 @@ pub(super) fn crash(server: &Server) {
     server.restart();
 }
 
-/// How many units of a lease file are in use, without the header.
-pub(super) fn slots_in(path: &Path) -> usize {
-    let bytes = fs::read(path).unwrap_or_default();
-
-    bytes.chunks(UNIT).skip(1).filter(|unit| unit.iter().any(|byte| *byte != 0)).count()
+/// The owners that hold a lock.
+pub(super) fn owners(server: &Server, key: &str) -> Vec<String> {
+    holders(&mut server.connect(), key)
 }
 
-/// Waits until the thread has written or zeroed the slots.
 #[track_caller]
-pub(super) fn until_slots(server: &Server, count: usize) {
-    eventually(TIMEOUT, || slots_in(&server.lease_file()) == count);
+pub(super) fn assert_free(server: &Server, key: &str) {
+    assert_eq!(owners(server, key), [""; 0], "{key}");
 }
 
-pub(super) fn has_granted(server: &Server) -> bool {
-    fs::read(server.lease_file()).unwrap()[GRANTED..GRANTED + 8] != [0; 8]
-}
-
-/// Makes the header of a stopped server look as if the machine had booted since.
-pub(super) fn reboot(server: &Server) {
-    let mut bytes = fs::read(server.lease_file()).unwrap();
-    bytes[BOOT] ^= 1;
-
-    let length = usize::from(bytes[4]);
-    let checksum = Crc::<u32>::new(&CRC_32_ISCSI).checksum(&bytes[CONTENT..CONTENT + length]);
-    bytes[..4].copy_from_slice(&checksum.to_le_bytes());
-
-    fs::write(server.lease_file(), bytes).unwrap();
+/// Lets the running leases become so old that a short one gets an entry at its next change.
+pub(super) fn let_leases_age() {
+    std::thread::sleep(Duration::from_millis(1_100));
 }
 
 /// A server whose replicas can catch up during FAILOVER: with the usual period, it would send ten pings a second.

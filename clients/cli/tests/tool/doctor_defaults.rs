@@ -40,7 +40,7 @@ fn the_recommended_redlock_node_passes_with_advice_on_long_leases() {
 fn a_lease_file_that_can_not_be_opened_is_a_danger() {
     on_every_server(|version| {
         let server = without_aof(version).start();
-        let file = server.dir().join(format!(".redislock-{}.leases.rdb", server.port()));
+        let file = server.dir().join(format!(".redislock-{}.leases", server.port()));
 
         // Not even root can open a directory for writing.
         server.kill9();

@@ -7,8 +7,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::vec::Vec;
 
-/// A header whose leases have ended, and the slots of three keys. The second slot takes two units.
-fn three_slots() -> Disk {
+/// A header whose leases have ended, and the entries of three keys. The second entry takes two units.
+fn three_entries() -> Disk {
     let (mut file, mut disk) = started();
 
     for name in [KEY.name, &[b'm'; UNIT], b"z"] {
@@ -22,8 +22,8 @@ fn three_slots() -> Disk {
 
 const LATER: u64 = 2 * Q;
 
-/// Starts from a damaged file, and returns how many leases it has restored.
-fn restored_after_quarantine(mut disk: Disk) -> usize {
+/// Starts from a damaged file, and returns how many leases it has recovered.
+fn recovered_after_quarantine(mut disk: Disk) -> usize {
     let mut file = restarted(&disk, LATER);
     assert_eq!(file.missing(), Some((NOW.plus(LATER + Q), Doubt::Unusable)));
 
@@ -38,34 +38,34 @@ fn restored_after_quarantine(mut disk: Disk) -> usize {
 
 #[test]
 fn a_changed_byte_costs_a_quarantine_and_at_most_its_own_lease() {
-    let whole = three_slots();
+    let whole = three_entries();
 
     for position in (0..whole.bytes.len()).filter(|position| whole.bytes[*position] != 0) {
         let mut disk = whole.clone();
         disk.bytes[position] ^= 0x10;
 
-        assert_eq!(restored_after_quarantine(disk), if position < UNIT { 3 } else { 2 }, "{position}");
+        assert_eq!(recovered_after_quarantine(disk), if position < UNIT { 3 } else { 2 }, "{position}");
     }
 }
 
 #[test]
 fn a_file_that_ends_within_a_frame_costs_a_quarantine() {
-    let whole = three_slots();
+    let whole = three_entries();
     let ends_of_frames = [1, 2, 4].map(|units| units * UNIT);
 
     for length in (0..whole.bytes.len()).filter(|length| !ends_of_frames.contains(length)) {
         let mut disk = whole.clone();
         disk.bytes.truncate(length);
 
-        let whole_slots = ends_of_frames[1..].iter().filter(|end| **end < length).count();
-        assert_eq!(restored_after_quarantine(disk), whole_slots, "{length}");
+        let whole_entries = ends_of_frames[1..].iter().filter(|end| **end < length).count();
+        assert_eq!(recovered_after_quarantine(disk), whole_entries, "{length}");
     }
 }
 
 proptest! {
     #[test]
     fn foreign_bytes_cost_a_quarantine(bytes in vec(any::<u8>(), 0..4 * UNIT)) {
-        prop_assert_eq!(restored_after_quarantine(Disk { bytes, limit: None }), 0);
+        prop_assert_eq!(recovered_after_quarantine(Disk { bytes, limit: None }), 0);
     }
 
     #[test]

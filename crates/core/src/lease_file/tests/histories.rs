@@ -1,11 +1,12 @@
 //! Random histories of a primary and a replica with the default settings: crashes, power losses, restarts and promotions.
 //!
 //! In none may a lock be granted while another client may rely on its lease. As the guarantees say, a long lease whose last
-//! change has not reached the disk or the replica is protected only for Q after that change.
+//! change has not reached the disk or the replica is protected only for Q after that change. Once the file has the end of a lease,
+//! that lease must not come back. And without a replica, a renewed lease that the file has must outlast a crash.
 
 use super::server::{Flaw, Machine, Server};
 use super::{LONG, NOW, Q, lease};
-use crate::lock::{Change, Lease};
+use crate::lock::{Change, Lease, Limit, Mode};
 use crate::owner::Owner;
 use crate::quorum::tests::dice::Dice;
 use crate::seeds::seeds;
@@ -27,7 +28,12 @@ enum Step {
     Flush,
     /// The threads of both servers run.
     Sync,
+    /// The primary's drain recovers one lease.
+    Recover,
     Save,
+    SaveReplica,
+    /// The primary begins a snapshot that does not become its dump.
+    Fork,
     Replicate,
     Crash,
     PowerLoss,
@@ -40,7 +46,7 @@ enum Step {
     },
 }
 
-const STEPS: [(usize, Step); 16] = [
+const STEPS: [(usize, Step); 19] = [
     (12, Step::Acquire),
     (4, Step::Renew),
     (3, Step::Release),
@@ -48,7 +54,10 @@ const STEPS: [(usize, Step); 16] = [
     (10, Step::Age),
     (3, Step::Flush),
     (3, Step::Sync),
-    (1, Step::Save),
+    (2, Step::Recover),
+    (3, Step::Save),
+    (1, Step::SaveReplica),
+    (2, Step::Fork),
     (3, Step::Replicate),
     (2, Step::Crash),
     (1, Step::PowerLoss),
@@ -58,6 +67,19 @@ const STEPS: [(usize, Step); 16] = [
     (2, Step::FailOver { is_planned: true }),
     (1, Step::FailOver { is_planned: false }),
 ];
+
+impl Step {
+    fn needs_replica(self) -> bool {
+        matches!(self, Self::SaveReplica | Self::Replicate | Self::CrashReplica | Self::FailOver { .. })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Harm {
+    TwoHolders,
+    EndedLeaseIsBack,
+    RenewedLeaseIsLost,
+}
 
 /// How far the last change of a lease has come at one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,9 +97,19 @@ struct Promise {
     lease: Lease,
     changed: Millis,
     protected_until: Millis,
+    /// Whether the lease was renewed at an age above a second, and the machine has not booted since.
+    is_renewed: bool,
     /// At the primary and at the replica.
     stages: [Stage; 2],
 }
+
+/// A lease that its holder has released.
+struct Release {
+    owner: Owner,
+    stages: [Stage; 2],
+}
+
+const JUST_CHANGED: [Stage; 2] = [Stage::InMemory, Stage::Missing];
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 1;
@@ -85,23 +117,29 @@ const REPLICA: usize = 1;
 struct World {
     servers: [Server; 2],
     promises: Vec<Promise>,
+    releases: Vec<Release>,
+    is_alone: bool,
     dice: Dice,
     now: Millis,
     grants: usize,
-    has_two_holders: bool,
+    harm: Option<Harm>,
 }
 
 impl World {
     fn new(seed: u64, flaw: Option<Flaw>) -> Self {
-        let machine = Machine { has_synced_aof: seed.is_multiple_of(3), flaw, ..Machine::default() };
+        let is_alone = seed.is_multiple_of(4);
+        let machine =
+            Machine { has_synced_aof: seed.is_multiple_of(3), is_alone, flaw, ..Machine::default() };
         let servers = [true, false].map(|is_primary| Server::start(machine.clone(), is_primary, NOW));
         let mut world = Self {
             servers,
             promises: Vec::new(),
+            releases: Vec::new(),
+            is_alone,
             dice: Dice::new(seed),
             now: NOW,
             grants: 0,
-            has_two_holders: false,
+            harm: None,
         };
 
         // A replica that never had a link is no copy of anything.
@@ -115,8 +153,13 @@ impl World {
     }
 
     fn play(&mut self, step: Step) {
+        if self.is_alone && step.needs_replica() {
+            return;
+        }
+
         self.now = self.now.plus(2);
         let (now, pause) = (self.now, self.pause());
+        let is_recovering = self.servers[PRIMARY].is_recovering();
 
         match step {
             Step::Acquire => self.acquire(),
@@ -127,7 +170,10 @@ impl World {
             Step::Sync => {
                 [PRIMARY, REPLICA].into_iter().for_each(|server| self.advance(server, Stage::Synced))
             }
-            Step::Save => self.servers[PRIMARY].save(),
+            Step::Recover => self.servers[PRIMARY].recover(1, now),
+            Step::Save => self.servers[PRIMARY].save(now),
+            Step::SaveReplica => self.servers[REPLICA].save(now),
+            Step::Fork => self.servers[PRIMARY].fork(now),
             Step::Replicate => self.replicate(),
             Step::Crash => self.restart(PRIMARY, Stage::Written),
             Step::CrashReplica => self.restart(REPLICA, Stage::Written),
@@ -135,6 +181,8 @@ impl World {
                 let machine = &mut self.servers[PRIMARY].machine;
                 machine.file = machine.synced_file.clone();
                 machine.boots += 1;
+
+                self.promises.iter_mut().for_each(|promise| promise.is_renewed = false);
                 self.restart(PRIMARY, Stage::Synced);
             }
             Step::Stop { saves } => {
@@ -146,7 +194,8 @@ impl World {
         }
 
         assert!(self.pause() <= Q, "a pause of {} ms", self.pause());
-        if matches!(step, Step::Stop { saves: true } | Step::FailOver { is_planned: true }) {
+        if matches!(step, Step::Stop { saves: true } | Step::FailOver { is_planned: true }) && !is_recovering
+        {
             assert!(self.pause() <= pause, "{step:?} has lost nothing, but costs a pause");
         }
     }
@@ -155,25 +204,36 @@ impl World {
         self.dice.pick(&[Q / 10, Q, LONG])
     }
 
+    /// The holders of a lock at the primary.
+    fn open(&mut self, name: u8) -> Vec<(Owner, Lease)> {
+        let holders = self.servers[PRIMARY].open(name, self.now);
+        let mut known = self.releases.iter().filter(|release| release.stages[PRIMARY] != Stage::Missing);
+
+        if known.any(|release| holders.iter().any(|(holder, _)| *holder == release.owner)) {
+            self.harm = Some(Harm::EndedLeaseIsBack);
+        }
+        holders
+    }
+
     fn acquire(&mut self) {
         let name = u8::try_from(self.dice.below(KEYS)).unwrap();
+        let mode = self.dice.pick(&[Mode::Exclusive, Mode::Exclusive, Mode::Shared(Limit::NONE)]);
         let (now, ttl) = (self.now, self.ttl());
-        let holder = self.servers[PRIMARY].holder(name);
+        let excludes = |other: &Lease| mode == Mode::Exclusive || other.mode == Mode::Exclusive;
 
-        if self.pause() > 0 || holder.as_ref().is_some_and(|(_, lease)| lease.runs(now)) {
+        if self.open(name).iter().any(|(_, lease)| excludes(lease)) || self.pause() > 0 {
             return;
         }
-        if let Some((expired, _)) = holder {
-            self.servers[PRIMARY].write(name, &expired, Change::Removed, now);
-        }
 
-        self.has_two_holders |=
-            self.promises.iter().any(|other| other.name == name && other.protected_until > now);
-        self.promises.retain(|other| other.name != name);
+        let is_rival = |other: &Promise| other.name == name && excludes(&other.lease);
+        if self.promises.iter().any(|other| is_rival(other) && other.protected_until > now) {
+            self.harm = Some(Harm::TwoHolders);
+        }
+        self.promises.retain(|other| !is_rival(other));
         self.grants += 1;
 
         let owner = Owner::new(format!("client {}", self.grants).as_bytes()).unwrap();
-        self.promise(name, owner, lease(now.get(), now, ttl));
+        self.promise(name, owner, Lease { mode, ..lease(now.get(), now, ttl) });
     }
 
     fn renew_or_release(&mut self, renews: bool) {
@@ -181,15 +241,15 @@ impl World {
             return;
         }
 
-        let Promise { name, owner, lease: old, .. } =
+        let Promise { name, owner, lease: old, is_renewed, stages, .. } =
             self.promises.swap_remove(self.dice.below(self.promises.len()));
         let (now, ttl) = (self.now, self.ttl());
 
         // A client whose lease is not on record learns that it has lost it.
-        if self.servers[PRIMARY]
-            .holder(name)
-            .is_none_or(|(holder, lease)| holder != owner || !lease.runs(now))
-        {
+        if self.open(name).iter().all(|(holder, _)| *holder != owner) {
+            if self.is_alone && is_renewed && old.runs(now) && stages[PRIMARY] != Stage::Missing {
+                self.harm = Some(Harm::RenewedLeaseIsLost);
+            }
             return;
         }
 
@@ -197,6 +257,7 @@ impl World {
             self.promise(name, owner, Lease { deadline: lease(0, now, ttl).deadline, ..old });
         } else {
             self.servers[PRIMARY].write(name, &owner, Change::Removed, now);
+            self.releases.push(Release { owner, stages: JUST_CHANGED });
         }
     }
 
@@ -204,8 +265,23 @@ impl World {
         self.servers[PRIMARY].write(name, &owner, Change::Set(lease), self.now);
 
         let (changed, protected_until) = (self.now, self.now.plus(lease.left(self.now)));
-        let stages = [Stage::InMemory, Stage::Missing];
-        self.promises.push(Promise { name, owner, lease, changed, protected_until, stages });
+        let is_renewed = changed.since(lease.since) > 1_000;
+        self.promises.push(Promise {
+            name,
+            owner,
+            lease,
+            changed,
+            protected_until,
+            is_renewed,
+            stages: JUST_CHANGED,
+        });
+    }
+
+    /// The stages of all promises and releases.
+    fn stages(&mut self) -> impl Iterator<Item = &mut [Stage; 2]> {
+        let of_promises = self.promises.iter_mut().map(|promise| &mut promise.stages);
+
+        of_promises.chain(self.releases.iter_mut().map(|release| &mut release.stages))
     }
 
     fn advance(&mut self, server: usize, stage: Stage) {
@@ -214,8 +290,8 @@ impl World {
             _ => self.servers[server].flush(),
         }
 
-        for promise in self.promises.iter_mut().filter(|promise| promise.stages[server] != Stage::Missing) {
-            promise.stages[server] = promise.stages[server].max(stage);
+        for stages in self.stages().filter(|stages| stages[server] != Stage::Missing) {
+            stages[server] = stages[server].max(stage);
         }
     }
 
@@ -223,8 +299,8 @@ impl World {
         let [primary, replica] = &mut self.servers;
         replica.catch_up(primary, self.now);
 
-        for promise in &mut self.promises {
-            promise.stages[REPLICA] = promise.stages[PRIMARY].min(Stage::InMemory);
+        for stages in self.stages() {
+            stages[REPLICA] = stages[PRIMARY].min(Stage::InMemory);
         }
     }
 
@@ -232,9 +308,10 @@ impl World {
     fn restart(&mut self, server: usize, kept: Stage) {
         let machine = self.servers[server].machine.clone();
         self.servers[server] = Server::start(machine, server == PRIMARY, self.now);
+        self.servers[PRIMARY].lose_replica();
 
-        for promise in self.promises.iter_mut().filter(|promise| promise.stages[server] < kept) {
-            promise.stages[server] = Stage::Missing;
+        for stages in self.stages().filter(|stages| stages[server] < kept) {
+            stages[server] = Stage::Missing;
         }
         self.weaken_missing_promises();
 
@@ -251,7 +328,7 @@ impl World {
 
         // Without the setting `replicas`, only a primary that has stopped granting is safe.
         self.servers.swap(PRIMARY, REPLICA);
-        self.promises.iter_mut().for_each(|promise| promise.stages.swap(PRIMARY, REPLICA));
+        self.stages().for_each(|stages| stages.swap(PRIMARY, REPLICA));
         self.servers[REPLICA].follow(self.now);
         self.servers[PRIMARY].promote(is_planned, self.now);
         self.weaken_missing_promises();
@@ -267,8 +344,8 @@ impl World {
     }
 }
 
-/// Plays one history. Returns its steps if it has two holders, and otherwise the number of its grants.
-fn play(seed: u64, flaw: Option<Flaw>) -> Result<usize, Vec<Step>> {
+/// Plays one history. Returns its steps if they do harm, and otherwise the number of its grants.
+fn play(seed: u64, flaw: Option<Flaw>) -> Result<usize, (Harm, Vec<Step>)> {
     let mut world = World::new(seed, flaw);
     let mut history = Vec::new();
 
@@ -277,8 +354,8 @@ fn play(seed: u64, flaw: Option<Flaw>) -> Result<usize, Vec<Step>> {
         history.push(step);
         world.play(step);
 
-        if world.has_two_holders {
-            return Err(history);
+        if let Some(harm) = world.harm {
+            return Err((harm, history));
         }
     }
 
@@ -286,7 +363,7 @@ fn play(seed: u64, flaw: Option<Flaw>) -> Result<usize, Vec<Step>> {
 }
 
 #[test]
-fn no_random_history_has_two_holders_or_a_needless_pause() {
+fn no_random_history_does_harm_or_has_a_needless_pause() {
     let histories =
         seeds(5_000).map(|seed| play(seed, None).unwrap_or_else(|steps| panic!("{seed}: {steps:?}")));
 
@@ -294,15 +371,22 @@ fn no_random_history_has_two_holders_or_a_needless_pause() {
 }
 
 #[test]
-fn each_flaw_gives_two_holders() {
-    for flaw in [
-        Flaw::RepliesBeforeTheHeader,
-        Flaw::RestoresNothing,
-        Flaw::ForgetsItsQuarantine,
-        Flaw::PromotionCoversNothing,
-        Flaw::ReplicaNotesNothing,
-        Flaw::SendsNoBeacon,
+fn each_flaw_does_harm() {
+    for (flaw, harm) in [
+        (Flaw::RepliesBeforeTheHeader, Harm::TwoHolders),
+        (Flaw::RecoversNothing, Harm::TwoHolders),
+        (Flaw::CommandsSkipTheRecovery, Harm::TwoHolders),
+        (Flaw::ForgetsItsQuarantine, Harm::TwoHolders),
+        (Flaw::PromotionCoversNothing, Harm::TwoHolders),
+        (Flaw::ReplicaNotesNoSnapshot, Harm::TwoHolders),
+        (Flaw::ReplicaNotesNoRecord, Harm::TwoHolders),
+        (Flaw::SendsNoBeacon, Harm::TwoHolders),
+        (Flaw::KeepsNoShortLeases, Harm::RenewedLeaseIsLost),
+        (Flaw::OverlooksSnapshots, Harm::EndedLeaseIsBack),
+        (Flaw::TakesEachForkForADump, Harm::EndedLeaseIsBack),
     ] {
-        assert!((0..5_000).any(|seed| play(seed, Some(flaw)).is_err()), "{flaw:?}");
+        let is_found = |seed| play(seed, Some(flaw)).is_err_and(|(done, _)| done == harm);
+
+        assert!((0..20_000).any(is_found), "{flaw:?}");
     }
 }

@@ -1,0 +1,158 @@
+//! A cluster replaces a primary that lives on.
+
+use super::support::{
+    STALL, assert_outlasts, is_demoted, is_stop, last_grant, let_survey_pass, quarantine_length,
+    until_granting, until_primary_is_silent,
+};
+use crate::support::TIMEOUT;
+use crate::support::group::until_field;
+use redislock_testkit::{
+    Builder, Cluster, Network, Reply, Server, cmd, eventually, on_every_server, wait_in_sync,
+    wait_until_members_agree,
+};
+use std::thread::sleep;
+
+/// Starts so many primaries and then a replica of the first, each on its own machine. The others have one slot each, so
+/// that they can vote.
+fn cluster_on(network: &Network, settings: &Builder, primaries: usize) -> Vec<Server> {
+    let nodes: Vec<Server> =
+        (0..=primaries).map(|machine| network.start(machine, settings.clone())).collect();
+
+    for (machine, node) in nodes[..primaries].iter().enumerate() {
+        let slots = if machine == 0 { primaries - 1..16_384 } else { machine - 1..machine };
+        let mut add_slots = vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()];
+        add_slots.extend(slots.map(|slot| slot.to_string()));
+
+        cmd!(node.connect(), "CLUSTER", "SET-CONFIG-EPOCH", machine + 1).assert_ok();
+        node.connect().cmd(&add_slots).assert_ok();
+    }
+
+    // A node gives up a handshake after the node timeout, which a stalled machine can exceed.
+    let (old, replica) = (&nodes[0], &nodes[primaries]);
+    let first = Network::address(0, old);
+    for node in &nodes[1..] {
+        eventually(3 * TIMEOUT, || {
+            cmd!(node.connect(), "CLUSTER", "MEET", first.ip().to_string(), first.port()).assert_ok();
+            is_known_to(node, old)
+        });
+    }
+
+    let id = old.connect().run("CLUSTER MYID");
+    eventually(TIMEOUT, || !cmd!(replica.connect(), "CLUSTER", "REPLICATE", id.text()).is_error());
+    wait_in_sync(old, replica);
+    wait_until_members_agree(old);
+    until_granting(old);
+
+    nodes
+}
+
+fn is_known_to(node: &Server, other: &Server) -> bool {
+    let id = node.connect().run("CLUSTER MYID");
+
+    other.connect().run("CLUSTER NODES").text().contains(id.text())
+}
+
+fn until_promoted(replica: &Server) {
+    eventually(3 * TIMEOUT, || replica.info("role") == "master");
+}
+
+fn is_cluster_down(reply: &Reply) -> bool {
+    reply.is_error() && reply.error_code() == "CLUSTERDOWN"
+}
+
+#[test]
+fn a_frozen_primary_that_wakes_after_a_failover_grants_nothing() {
+    on_every_server(|version| {
+        let cluster = Cluster::start(version, 3);
+        let (old, successor) = (cluster.node(0), cluster.add_replica(0, |builder| builder));
+        let mut anna = old.connect();
+        anna.run("LOCK.ACQUIRE b anna 600000").int();
+        let_survey_pass(old);
+
+        old.stop_signal();
+        sleep(STALL);
+        until_promoted(&successor);
+
+        anna.send(&["LOCK.RENEW", "b", "anna", "30000"]);
+        old.resume();
+
+        let reply = anna.read();
+        assert!(is_stop(&reply) || is_demoted(&reply) || is_cluster_down(&reply), "{reply:?}");
+        assert_eq!(last_grant(old, is_demoted), None);
+    });
+}
+
+#[test]
+fn the_quarantine_after_a_partition_outlasts_the_old_primarys_leases() {
+    on_every_server(|version| {
+        let network = Network::default();
+        let nodes = cluster_on(&network, &Server::builder(version).cluster(), 3);
+        let (old, successor) = (&nodes[0], &nodes[3]);
+
+        network.partition(&[0]);
+        let granted = last_grant(old, is_cluster_down).expect("a partition takes seconds to notice");
+        until_promoted(successor);
+
+        assert_outlasts(successor, granted);
+        assert!(quarantine_length(successor) >= 35_000);
+    });
+}
+
+/// A node pings another when it has not heard of it for half the node timeout, and only then does that timeout begin. So
+/// the old primary can notice a partition that much later than the others.
+#[test]
+fn the_margin_grows_with_the_node_timeout() {
+    on_every_server(|version| {
+        for (node_timeout, is_silent, margin) in
+            [(15_000, true, 8_500), (15_000, false, 15_000), (60_000, false, 31_000)]
+        {
+            let cluster = Cluster::start(version, 1);
+            let replica = cluster.add_replica(0, |builder| builder);
+            cmd!(replica.connect(), "CONFIG", "SET", "cluster-node-timeout", node_timeout).assert_ok();
+
+            if is_silent {
+                cluster.node(0).stop_signal();
+                until_primary_is_silent(&replica);
+            }
+            let_survey_pass(&replica);
+
+            replica.connect().run("CLUSTER FAILOVER TAKEOVER").assert_ok();
+            until_field(&replica, "role", "master");
+            assert_eq!(quarantine_length(&replica), 30_000 + margin);
+        }
+    });
+}
+
+// BEGIN TEMP
+#[test]
+#[ignore]
+fn temp_partitions() {
+    on_every_server(|version| {
+        let timeout: u64 = std::env::var("T").unwrap().parse().unwrap();
+        let n: usize = std::env::var("N").unwrap().parse().unwrap();
+        let network = Network::default();
+        let nodes = cluster_on(&network, &Server::builder(version).cluster(), n);
+        for node in &nodes {
+            cmd!(node.connect(), "CONFIG", "SET", "cluster-node-timeout", timeout).assert_ok();
+        }
+        sleep(std::time::Duration::from_millis(timeout + fastrand::u64(0..timeout / 2)));
+        let (old, successor) = (&nodes[0], &nodes[n]);
+        let t0 = std::time::Instant::now();
+        network.partition(&[0]);
+        let (granted, promoted) = std::thread::scope(|s| {
+            let p = s.spawn(|| {
+                let mut c = successor.connect();
+                eventually(6 * TIMEOUT, || c.run("ROLE").array()[0].text() == "master");
+                t0.elapsed()
+            });
+            (last_grant(old, is_cluster_down).unwrap(), p.join().unwrap())
+        });
+        println!(
+            "RESULT {version} T={timeout} N={n} last grant {:?} promoted {promoted:?} after {:.2} q {}",
+            granted - t0,
+            (granted - t0).as_secs_f64() - promoted.as_secs_f64(),
+            quarantine_length(successor)
+        );
+        assert_outlasts(successor, granted);
+    });
+}

@@ -1,0 +1,112 @@
+//! A primary that Sentinel has watched may have been replaced while it was down, so it starts stopped.
+
+use super::support::{
+    NEVER, assert_stays_stopped, assert_stopped, is_demoted, last_grant, let_survey_pass, replicated,
+    try_lock, until_granting,
+};
+use crate::support::group::until_field;
+use redislock_testkit::{Fsync, SentinelGroup, Server, Version, on_every_server, wait_in_sync};
+use std::time::Duration;
+
+/// A primary with these replicas and one Sentinel, which begins no failover.
+fn watched(version: Version, replica_count: usize) -> SentinelGroup {
+    let settings = Server::builder(version).aof(Fsync::Always);
+    let group = SentinelGroup::start_with(vec![settings; 1 + replica_count], 1, NEVER);
+
+    until_field(&group.servers[0], "pubsub_channels", "1");
+    let_survey_pass(&group.servers[0]);
+    group
+}
+
+#[test]
+fn an_old_primary_that_starts_after_the_failover_grants_nothing() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), Duration::from_secs(3));
+        let old = &group.servers[0];
+        let_survey_pass(old);
+
+        old.kill9();
+        let successor = &group.servers[group.wait_for_successor(0, 1)];
+        until_field(successor, "connected_slaves", "1");
+
+        old.restart();
+        assert_stopped(old);
+        assert_eq!(last_grant(old, is_demoted), None);
+    });
+}
+
+#[test]
+fn a_restarted_primary_is_stopped_until_a_replica_is_back_and_its_holder_keeps_the_lock() {
+    on_every_server(|version| {
+        let group = watched(version, 1);
+        let (primary, replica) = (&group.servers[0], &group.servers[1]);
+        let token = primary.connect().run("LOCK.ACQUIRE k anna 600000").int();
+
+        for is_killed in [false, true] {
+            wait_in_sync(primary, replica);
+            let_survey_pass(primary);
+            replica.stop_signal();
+
+            if is_killed {
+                primary.kill9();
+            }
+            primary.restart();
+            assert_stays_stopped(primary, Duration::from_secs(1));
+
+            replica.resume();
+            until_granting(primary);
+            assert_eq!(primary.connect().run("LOCK.RENEW k anna 600000").int(), token);
+        }
+    });
+}
+
+/// A server in a crash loop sees neither its replicas nor its Sentinels.
+#[test]
+fn a_stop_outlasts_further_restarts_unless_an_administrator_has_ended_it() {
+    on_every_server(|version| {
+        let group = watched(version, 1);
+        let primary = &group.servers[0];
+        group.network.partition(&[0]);
+        group.sentinels[0].kill9();
+
+        for is_killed in [false, true, false] {
+            if is_killed {
+                primary.kill9();
+            }
+            primary.restart();
+
+            let_survey_pass(primary);
+            assert_stopped(primary);
+        }
+
+        assert_eq!(primary.connect().run("LOCK.QUARANTINE END").int(), 1);
+        let_survey_pass(primary);
+
+        primary.restart();
+        try_lock(&mut primary.connect()).int();
+    });
+}
+
+#[test]
+fn a_restart_without_sentinel_has_no_stop() {
+    on_every_server(|version| {
+        let (primary, [replica]) = replicated(&Server::builder(version).aof(Fsync::Always));
+        let mut subscriber = primary.connect();
+        subscriber.run("SUBSCRIBE news");
+        let_survey_pass(&primary);
+
+        replica.stop_signal();
+        primary.restart();
+        try_lock(&mut primary.connect()).int();
+    });
+}
+
+#[test]
+fn a_restart_without_replicas_has_no_stop() {
+    on_every_server(|version| {
+        let group = watched(version, 0);
+
+        group.servers[0].restart();
+        try_lock(&mut group.servers[0].connect()).int();
+    });
+}

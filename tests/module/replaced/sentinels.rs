@@ -1,0 +1,131 @@
+//! Real Sentinels replace a primary that lives on. A client that still reaches it gets no lease that outlasts the
+//! successor's quarantine.
+
+use super::support::{
+    NEVER, PROBATION, SILENCE, STALL, assert_no_pause, assert_outlasts, assert_stays_stopped, freeze_machine,
+    is_demoted, is_stop, last_grant, quarantine_length, until_granting, until_stopped,
+};
+use crate::support::TIMEOUT;
+use crate::support::group::until_field;
+use redislock_testkit::{SentinelGroup, Server, eventually, on_every_server, report_retry, wait_in_sync};
+use std::thread::sleep;
+use std::time::Duration;
+
+const DOWN_AFTER: Duration = Duration::from_secs(3);
+
+#[test]
+fn a_partitioned_primary_stops_until_it_is_demoted() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), DOWN_AFTER);
+        let old = &group.servers[0];
+
+        group.network.partition(&[0]);
+        let granted = last_grant(old, is_stop).expect("a silence takes seconds to notice");
+        let successor = &group.servers[group.wait_for_successor(0, 1)];
+        assert_outlasts(successor, granted);
+
+        // A replica that still followed the old primary would end its stop.
+        until_field(successor, "connected_slaves", "1");
+        group.network.heal();
+
+        assert_eq!(last_grant(old, is_demoted), None);
+        wait_in_sync(successor, old);
+    });
+}
+
+#[test]
+fn a_frozen_primary_that_wakes_after_a_failover_grants_nothing() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), DOWN_AFTER);
+        let old = &group.servers[0];
+        let mut anna = old.connect();
+        anna.run("LOCK.ACQUIRE k anna 600000").int();
+
+        old.stop_signal();
+        sleep(STALL);
+        let successor = &group.servers[group.wait_for_successor(0, 1)];
+        until_field(successor, "connected_slaves", "1");
+
+        anna.send(&["LOCK.RENEW", "k", "anna", "30000"]);
+        old.resume();
+
+        let reply = anna.read();
+        assert!(is_stop(&reply), "{reply:?}");
+        assert_eq!(last_grant(old, is_demoted), None);
+    });
+}
+
+#[test]
+fn the_quarantine_after_a_plain_failover_outlasts_the_old_primarys_leases() {
+    on_every_server(|version| {
+        eventually(10 * TIMEOUT, || {
+            let group = SentinelGroup::start(&Server::builder(version), NEVER);
+
+            group.begin_failover(1);
+            let granted = last_grant(&group.servers[0], is_demoted).expect("it knows of no failover");
+
+            // After a stall of two seconds, a Sentinel demotes nobody for 30 seconds.
+            if group.sentinels.iter().any(|sentinel| sentinel.log().contains("+tilt")) {
+                report_retry("a Sentinel has stalled");
+                return false;
+            }
+
+            let successor = &group.servers[group.wait_for_successor(0, 1)];
+            assert_outlasts(successor, granted);
+            assert_eq!(quarantine_length(successor), 45_000);
+            true
+        });
+    });
+}
+
+#[test]
+fn two_silent_machines_of_three_stop_a_primary_until_one_returns_or_an_administrator_acts() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), NEVER);
+        let primary = &group.servers[0];
+
+        group.network.partition(&[1, 2]);
+        until_stopped(primary);
+
+        group.network.partition(&[2]);
+        until_granting(primary);
+
+        freeze_machine(&group, 1);
+        until_stopped(primary);
+
+        // The same silence does not stop it again.
+        assert_eq!(primary.connect().run("LOCK.QUARANTINE END").int(), 1);
+        assert_no_pause(primary, || sleep(Duration::from_secs(3)));
+    });
+}
+
+#[test]
+fn a_stop_outlasts_the_silent_connections_and_the_probation() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), NEVER);
+        let primary = &group.servers[0];
+        let mut admin = primary.connect();
+
+        group.network.partition(&[0]);
+        until_stopped(primary);
+
+        // The server does that after `repl-timeout` and `tcp-keepalive`. Only its own machine's Sentinel can connect again.
+        for kind in ["replica", "pubsub", "normal"] {
+            assert!(admin.run(&format!("CLIENT KILL TYPE {kind}")).int() > 0);
+        }
+        assert_stays_stopped(primary, PROBATION + Duration::from_secs(3));
+
+        group.network.heal();
+        until_granting(primary);
+    });
+}
+
+#[test]
+fn a_partition_stops_no_primary_with_quarantine_no() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version).module_args(["quarantine", "no"]), NEVER);
+
+        group.network.partition(&[0]);
+        assert_no_pause(&group.servers[0], || sleep(SILENCE));
+    });
+}

@@ -1,0 +1,199 @@
+//! What the tests of a replaced primary share.
+
+use crate::support::{TIMEOUT, info_number, let_tick_pass};
+use redislock_testkit::{Builder, Client, Reply, SentinelGroup, Server, eventually, wait_in_sync};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+/// The default length of a quarantine, and so the longest lease that it covers.
+pub(super) const LEASE: Duration = Duration::from_secs(30);
+
+/// Long enough to stop a primary with replicas.
+pub(super) const STALL: Duration = Duration::from_millis(5_500);
+
+/// By when a primary has noticed that its replicas and Sentinels are silent.
+pub(super) const SILENCE: Duration = Duration::from_secs(7);
+
+/// For how long a stop lasts after its cause was last seen.
+pub(super) const PROBATION: Duration = Duration::from_secs(20);
+
+/// A `down-after-milliseconds` with which the Sentinels begin no failover during a test.
+pub(super) const NEVER: Duration = Duration::from_secs(600);
+
+/// The time between two requests of a test that watches a primary.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// A primary and its replicas, without Sentinels.
+pub(super) fn replicated<const COUNT: usize>(settings: &Builder) -> (Server, [Server; COUNT]) {
+    let primary = settings.clone().start();
+    let replicas = [(); COUNT].map(|()| settings.clone().replica_of(&primary).start());
+
+    for replica in &replicas {
+        wait_in_sync(&primary, replica);
+    }
+    let_survey_pass(&primary);
+
+    (primary, replicas)
+}
+
+/// Returns when the server has looked at its replicas and Sentinels again, however busy the machine is.
+pub(super) fn let_survey_pass(server: &Server) {
+    sleep(Duration::from_millis(600));
+    let_tick_pass(server);
+}
+
+/// Freezes a server for this long.
+pub(super) fn stall(server: &Server, length: Duration) {
+    server.stop_signal();
+    sleep(length);
+    server.resume();
+}
+
+/// Stops a primary by a stall. Its replicas stay frozen, so they don't end the stop.
+pub(super) fn stop(primary: &Server, replicas: &[Server]) {
+    replicas.iter().for_each(Server::stop_signal);
+    stall(primary, STALL);
+
+    assert_stopped(primary);
+}
+
+/// Freezes the server and the Sentinel of a machine. Their connections stay open, as after a power loss.
+pub(super) fn freeze_machine(group: &SentinelGroup, machine: usize) {
+    group.servers[machine].stop_signal();
+    group.sentinels[machine].stop_signal();
+}
+
+/// Asks for a free lock, and releases it.
+pub(super) fn try_lock(client: &mut Client) -> Reply {
+    let reply = client.run("LOCK.ACQUIRE probe prober 30000");
+    if !reply.is_error() {
+        client.run("LOCK.RELEASE probe prober");
+    }
+
+    reply
+}
+
+/// Whether this is the error of a stopped primary.
+pub(super) fn is_stop(reply: &Reply) -> bool {
+    reply.is_error() && reply.error().starts_with("NOREPLICAS this primary may have been replaced")
+}
+
+#[track_caller]
+pub(super) fn assert_stopped(server: &Server) {
+    let reply = try_lock(&mut server.connect());
+
+    assert!(is_stop(&reply), "{reply:?}");
+    assert_eq!(server.info("lock_stopped"), "1");
+}
+
+#[track_caller]
+pub(super) fn assert_stays_stopped(server: &Server, length: Duration) {
+    let began = Instant::now();
+    let mut client = server.connect();
+
+    while began.elapsed() < length {
+        let reply = try_lock(&mut client);
+        assert!(is_stop(&reply), "{reply:?} after {:?}", began.elapsed());
+
+        sleep(INTERVAL);
+    }
+}
+
+#[track_caller]
+pub(super) fn until_stopped(server: &Server) {
+    let mut client = server.connect();
+
+    eventually(TIMEOUT, || is_stop(&try_lock(&mut client)));
+}
+
+/// Waits until a primary grants. It gives up before a stop that has just begun would end by itself.
+#[track_caller]
+pub(super) fn until_granting(server: &Server) {
+    let mut client = server.connect();
+
+    eventually(PROBATION / 2, || !try_lock(&mut client).is_error());
+}
+
+/// Asserts that a primary grants each request while `event` runs.
+#[track_caller]
+pub(super) fn assert_no_pause(primary: &Server, event: impl FnOnce() + Send) {
+    let mut client = primary.connect();
+
+    thread::scope(|scope| {
+        let running = scope.spawn(event);
+
+        while !running.is_finished() {
+            try_lock(&mut client).int();
+            sleep(INTERVAL);
+        }
+    });
+
+    try_lock(&mut client).int();
+}
+
+/// Asks an old primary for locks until `is_over` accepts a reply. Returns when it has sent the last request that was granted.
+///
+/// Sentinel closes the clients' connections when it demotes a server, so each request has its own.
+#[track_caller]
+pub(super) fn last_grant(old: &Server, is_over: impl Fn(&Reply) -> bool) -> Option<Instant> {
+    let began = Instant::now();
+    let mut last = None;
+
+    for number in 0.. {
+        let sent = Instant::now();
+        let request = ["LOCK.ACQUIRE", &format!("{{b}}{number}"), "late", "30000"];
+
+        match old.connect().try_cmd(&request) {
+            Ok(Reply::Int(_)) => last = Some(sent),
+            Ok(reply) if is_over(&reply) => break,
+            _ => {}
+        }
+
+        assert!(began.elapsed() < 3 * TIMEOUT, "the old primary goes on");
+        sleep(INTERVAL);
+    }
+
+    last
+}
+
+/// Whether the reply is that of a replica.
+pub(super) fn is_demoted(reply: &Reply) -> bool {
+    reply.is_error() && ["READONLY", "MOVED"].contains(&reply.error_code())
+}
+
+/// When a server's quarantine ends at the latest.
+pub(super) fn quarantine_end(server: &Server) -> Instant {
+    let left = info_number(&mut server.connect(), "lock_quarantine");
+
+    Instant::now() + Duration::from_millis(left.unsigned_abs())
+}
+
+/// Asserts that the successor grants nothing before a lease has ended that the old primary has granted then.
+#[track_caller]
+pub(super) fn assert_outlasts(successor: &Server, granted: Instant) {
+    let overlap = (granted + LEASE).saturating_duration_since(quarantine_end(successor));
+
+    assert!(overlap.is_zero(), "a lock can have two holders for {overlap:?}");
+}
+
+/// The length of the quarantine after a server's last promotion, in milliseconds.
+#[track_caller]
+pub(super) fn quarantine_length(server: &Server) -> u64 {
+    const NOTICE: &str = "quarantine after a promotion: no new holder for ";
+
+    eventually(TIMEOUT, || {
+        let log = server.log();
+        let (_, rest) = log.rsplit_once(NOTICE)?;
+
+        rest.split(' ').next()?.parse().ok()
+    })
+}
+
+/// Waits until a replica has heard nothing from its primary for long enough to call it silent.
+#[track_caller]
+pub(super) fn until_primary_is_silent(replica: &Server) {
+    let mut client = replica.connect();
+
+    eventually(TIMEOUT, || info_number(&mut client, "master_last_io_seconds_ago") >= 5);
+    let_tick_pass(replica);
+}
