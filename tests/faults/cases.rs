@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redislock_testkit::Reply;
 
-use crate::history::{Event, History, Mode, Request, Verb};
+use crate::history::{At, Event, History, Mode, Request, Verb};
 use crate::judge::judge;
 use crate::promises::Promises;
 
@@ -18,10 +18,17 @@ fn check(lines: &[&str], expected: &str) {
 #[track_caller]
 fn check_with(promises: Promises, lines: &[&str], expected: &str) {
     let events = lines.iter().map(|line| event(line)).collect();
-    let violations = judge(&History { events, ..History::default() }, promises);
+    check_history(&History { events, ..History::default() }, promises, expected);
+}
+
+#[track_caller]
+fn check_history(history: &History, promises: Promises, expected: &str) {
+    let violations = judge(history, promises);
     let found: Vec<_> = violations.iter().map(|violation| violation.what.as_str()).collect();
-    assert_eq!(found.is_empty(), expected.is_empty(), "{lines:#?}: {found:#?}");
-    assert!(found.join("\n").contains(expected), "{lines:#?}: {found:#?}");
+    let lines = history.excerpt("k", At::ZERO, At::MAX);
+
+    assert_eq!(found.is_empty(), expected.is_empty(), "{lines}\n{found:#?}");
+    assert!(found.join("\n").contains(expected), "{lines}\n{found:#?}");
 }
 
 fn event(line: &str) -> Event {
@@ -237,6 +244,63 @@ fn a_crash_may_lose_a_long_lease_only_in_its_first_moment() {
     assert_eq!(overlaps("KillPrimary", 10, "50 51 B acquire 10 = 6"), 1, "in the quarantine");
     assert_eq!(overlaps("KillPrimary", 30, "150 151 B acquire 10 = 6"), 1, "the file has the lease");
     assert_eq!(overlaps("RestartPrimary", 10, "150 151 B acquire 10 = 6"), 1, "a clean stop loses nothing");
+}
+
+/// Checks a history with one fault, which takes 5 ms, at a server whose lease file has each change after 100 ms.
+#[track_caller]
+fn check_recovery(fault: &str, at: u64, lines: &[&str], expected: &str) {
+    let millis = Duration::from_millis;
+    let promises = Promises {
+        is_durable: false,
+        write_delay: Some(millis(100)),
+        recovers_leases: true,
+        ..Promises::ALL
+    };
+
+    let events = lines.iter().map(|line| event(line)).collect();
+    let faults = vec![(millis(at), format!("{fault}: begins")), (millis(at + 5), format!("{fault}: over"))];
+
+    check_history(&History { events, faults, ..History::default() }, promises, expected);
+}
+
+#[test]
+fn a_lease_that_was_renewed_after_its_first_second_must_outlast_a_crash() {
+    let check = |at, lines: &[&str], expected| check_recovery("KillPrimary", at, lines, expected);
+    let (grant, renewal) = ("0 1 A acquire 3000 = 1", "1100 1101 A renew 3000 = 1");
+    let denial = "2000 2001 A renew 3000 = null";
+
+    check(1500, &[grant, renewal, "2000 2001 A renew 3000 = 1"], "");
+    check(1500, &[grant, renewal, denial], "has not outlasted a crash");
+    check(1500, &[grant, renewal, "2000 2001 A release = null"], "has not outlasted a crash");
+    check(1500, &[grant, renewal, "1490 1491 A renew 3000 = 1", denial], "has not outlasted a crash");
+
+    // The file need not have the lease.
+    check(1500, &[grant, denial], "");
+    check(1500, &[grant, "900 901 A renew 3000 = 1", denial], "");
+    check(1150, &[grant, renewal, denial], "");
+
+    // The lease may have ended.
+    check(1500, &[grant, renewal, "4200 4201 A renew 3000 = null"], "");
+    check(1500, &[grant, renewal, "1490 1491 A renew 20 = lost", denial], "");
+    check(1500, &[grant, renewal, "1490 1491 A release = lost", denial], "");
+    check(1500, &["0 1 A binding 3000 = 1", renewal, denial], "");
+}
+
+#[test]
+fn an_ended_lease_returns_only_if_a_crash_follows_its_end_at_once() {
+    let check = |at, lines: &[&str], expected| check_recovery("KillPrimary", at, lines, expected);
+    let (grant, release, shown) = ("0 1 A acquire 3000 = 1", "200 201 A release = 0", "900 901 W info = A");
+
+    check(500, &[grant, release, "900 901 W info = null"], "");
+    check(500, &[grant, release, shown], "an ended lease has returned");
+    check(500, &[grant, "200 201 A renew 20 = 1", shown], "an ended lease has returned");
+    check(50, &[grant, release, shown], "an ended lease has returned");
+    check_recovery("RestartPrimary", 250, &[grant, release, shown], "an ended lease has returned");
+
+    check(250, &[grant, release, shown], "");
+    check(250, &[grant, "200 201 A renew 20 = 1", shown], "");
+    check(500, &[grant, shown], "");
+    check(500, &[grant, "200 201 A release = lost", shown], "");
 }
 
 #[test]

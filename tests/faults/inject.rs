@@ -1,4 +1,5 @@
-//! Injects each kind of fault, and recovers from it. The faults of a group are in [`inject_group`].
+//! Injects each kind of fault, and recovers from it. The faults of a group are in [`inject_group`] and
+//! [`inject_sentinel`].
 
 use std::fs;
 use std::io;
@@ -9,10 +10,11 @@ use redislock_testkit::{
     Client, Clock, Proxy, Server, cmd, eventually, follow, promote, slot_of, wait_in_sync,
 };
 
-use crate::inject_group;
+use crate::group::order;
 use crate::plan::{Choice, Fault, Kind};
 use crate::stage::Stage;
 use crate::user::KEYS;
+use crate::{inject_group, inject_sentinel};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -34,6 +36,7 @@ pub(crate) fn inject(stage: &Stage, fault: &Fault) {
         Kind::Clock => step_clock(&stage.clocks[target], fault, stage.servers().len() > 1),
         Kind::Evict => _ = evict(stage, fault),
         Kind::FailedSave => fail_to_save(main, fault.lasts),
+        Kind::Dump => _ = order(main, &["BGSAVE"]),
 
         Kind::Cut => link.cut(),
         Kind::Slow => add_latency(link, fault.lasts),
@@ -60,6 +63,14 @@ pub(crate) fn inject(stage: &Stage, fault: &Fault) {
         | Kind::RestartSpared
         | Kind::PromoteSpared
         | Kind::Switch => inject_group::inject(stage, stage.group().expect("a fault of a group"), fault),
+
+        Kind::IsolateMachine
+        | Kind::FreezeServer
+        | Kind::KillServer
+        | Kind::RestartServer
+        | Kind::PlainFailover => {
+            inject_sentinel::inject(stage, stage.machines().expect("a fault of a machine"), fault);
+        }
     }
 }
 

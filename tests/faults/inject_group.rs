@@ -17,7 +17,7 @@ const ELECTION: Duration = Duration::from_secs(4);
 const RECOVERY: Duration = Duration::from_secs(9);
 
 /// How long a recovered group runs undisturbed, so that the next fault has leases to lose.
-const CALM: Duration = Duration::from_secs(2);
+pub(crate) const CALM: Duration = Duration::from_secs(2);
 
 /// How long a primary is partitioned from its replicas: just over the 3 s for which it awaits a missing one.
 const PARTITION: Duration = Duration::from_millis(3_100);
@@ -372,15 +372,15 @@ fn without_link(replicas: &[&Server], meanwhile: impl FnOnce()) {
     replicas.iter().for_each(|replica| log_in_as(replica, ""));
 }
 
-fn grants_locks(server: &Server) -> bool {
+pub(crate) fn grants_locks(server: &Server) -> bool {
     order(server, &["LOCK.ACQUIRE", "ready", "tester", "1"]).is_some_and(|reply| !reply.is_error())
 }
 
 /// Waits for a condition, but gives up at the timeout or at the end of the run.
-fn wait_for(stage: &Stage, timeout: Duration, is_done: impl Fn() -> bool) {
-    let end = Instant::now() + timeout;
+pub(crate) fn wait_for(stage: &Stage, timeout: Duration, is_done: impl Fn() -> bool) {
+    let began = Instant::now();
 
-    while !is_done() && Instant::now() < end && !stage.is_over() {
+    while !is_done() && began.elapsed() < timeout && !stage.is_over() {
         thread::sleep(Duration::from_millis(50));
     }
 }

@@ -15,6 +15,7 @@ use crate::holds::{Hold, Holds, ROUNDING};
 use crate::interval::{Interval, merge};
 use crate::promises::Promises;
 use crate::receipts::may_overlap;
+use crate::recovery::Recovery;
 use crate::violation::Violation;
 
 /// How long a lock with waiters may stay free. A fault may last a third of this.
@@ -63,6 +64,15 @@ fn violations_of_key(key: &KeyHistory<'_>, history: &History, promises: Promises
 
     if promises.is_durable && promises.has_current_info {
         violations.extend(key.wrong_info_replies());
+    }
+
+    if let Some(write_delay) = promises.write_delay.filter(|_| promises.recovers_leases) {
+        let recovery = Recovery { events: &key.events, history, write_delay };
+
+        for hold in &key.holds {
+            violations.extend(recovery.lost_renewal(hold));
+            violations.extend(recovery.returned_lease(hold));
+        }
     }
 
     if promises.tokens_rise {

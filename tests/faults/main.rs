@@ -9,6 +9,7 @@ mod history;
 mod holds;
 mod inject;
 mod inject_group;
+mod inject_sentinel;
 mod interval;
 mod judge;
 mod losses;
@@ -16,6 +17,7 @@ mod mailbox;
 mod plan;
 mod promises;
 mod receipts;
+mod recovery;
 mod run;
 mod stage;
 mod user;
@@ -49,6 +51,8 @@ worlds! {
     one_server_that_forgets 3
     default_settings_on_one_server 19
     default_settings_with_long_leases 20
+    default_settings_with_renewed_leases 21
+    default_settings_under_sentinel 22
     failover 4
     promotion 5
     cluster 6
@@ -88,6 +92,32 @@ fn new_seeds() {
         if Instant::now() > end {
             return;
         }
+    }
+}
+
+/// Servers of the last release and of this one keep, in one group, what the last release guarantees alone.
+mod mixed {
+    use crate::SHORT;
+    use crate::run::check;
+    use crate::world::{self, World};
+
+    /// Each release begins as the primary once.
+    fn check_mixed(world: World) {
+        for seed in [1, 2] {
+            check(&World { is_mixed: true, ..world }, seed, SHORT);
+        }
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
+    fn with_default_settings() {
+        check_mixed(world::default_settings_with_long_leases());
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
+    fn with_the_setting_replicas() {
+        check_mixed(world::replicas_under_sentinel());
     }
 }
 
@@ -141,9 +171,21 @@ mod planted {
 
     #[test]
     #[ignore = "needs `make variants`"]
-    fn long_leases_are_not_restored() {
+    fn long_leases_are_not_recovered() {
         let kinds = &[Kind::KillPrimary];
-        plant("long_leases_are_not_restored", World { kinds, ..world::default_settings_with_long_leases() });
+        plant("long_leases_are_not_recovered", World { kinds, ..world::default_settings_with_long_leases() });
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
+    fn renewed_leases_get_no_entry() {
+        plant("renewed_leases_get_no_entry", world::default_settings_with_renewed_leases());
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
+    fn ended_leases_get_no_entry() {
+        plant("ended_leases_get_no_entry", world::default_settings_with_renewed_leases());
     }
 
     #[test]

@@ -16,6 +16,8 @@ pub(crate) enum Kind {
     FullDisk,
     /// BGSAVE fails, so the server refuses writes.
     FailedSave,
+    /// BGSAVE succeeds, so a crash leaves a dump with leases that may have ended since.
+    Dump,
     /// SIGSTOP, and later SIGCONT.
     Stop,
     /// The server reaches `maxmemory`, and evicts keys.
@@ -72,12 +74,25 @@ pub(crate) enum Kind {
     RestartSpared,
     /// The only replica is promoted after a LOCK.SPARE that it may have missed. The old primary keeps running.
     PromoteSpared,
+    /// A machine with a server and a Sentinel is silently cut off from the others. Clients still reach it.
+    IsolateMachine,
+    /// A server under Sentinel is paused for seconds.
+    FreezeServer,
+    /// A server under Sentinel is killed, and restarts seconds later.
+    KillServer,
+    /// The same with SIGTERM.
+    RestartServer,
+    /// SENTINEL FAILOVER, of which the old primary learns nothing for ten seconds.
+    PlainFailover,
 }
 
 impl Kind {
     /// Whether the fault is on a second schedule, which runs concurrently with crashes and role changes.
     pub(crate) fn is_small(self) -> bool {
-        matches!(self, Kind::Evict | Kind::Cut | Kind::Slow | Kind::HalfOpen | Kind::Partition | Kind::Lag)
+        matches!(
+            self,
+            Kind::Dump | Kind::Evict | Kind::Cut | Kind::Slow | Kind::HalfOpen | Kind::Partition | Kind::Lag
+        )
     }
 }
 
@@ -121,6 +136,8 @@ pub(crate) enum Choice {
     NewcomerSyncsLate,
     PrimaryCrashes,
     AwaitsRecovery,
+    HitsPrimary,
+    OutlastsFailover,
 }
 
 impl Choice {
@@ -133,8 +150,12 @@ impl Choice {
             | Self::EvictionPolicy
             | Self::ClockStepMagnitude
             | Self::MigratedKey
-            | Self::Replica => 1,
-            Self::ClockStepFactor | Self::MigrationTarget | Self::RestartedMember => 2,
+            | Self::Replica
+            | Self::HitsPrimary => 1,
+            Self::ClockStepFactor
+            | Self::MigrationTarget
+            | Self::RestartedMember
+            | Self::OutlastsFailover => 2,
             Self::ClockStepDirection | Self::LaggingReplicas | Self::NewcomerSyncsLate => 3,
             Self::ReplicasFollowEarly | Self::PrimaryCrashes => 4,
             Self::AwaitsRecovery => 5,

@@ -22,6 +22,8 @@ pub(crate) struct Promises {
     pub(crate) quarantine_time: Duration,
     /// If the lease file and the replica keep the long leases: how long a change may take to reach them.
     pub(crate) write_delay: Option<Duration>,
+    /// After that delay, the lease file also keeps a short lease that was renewed, and the end of any lease.
+    pub(crate) recovers_leases: bool,
 }
 
 impl Promises {
@@ -35,5 +37,6 @@ impl Promises {
         transfer_delay: Duration::ZERO,
         quarantine_time: Duration::MAX,
         write_delay: None,
+        recovers_leases: false,
     };
 }

@@ -28,6 +28,12 @@ const KEEPERS: usize = 12;
 const SCHEDULERS: usize = 2;
 const TENANTS: usize = 6;
 
+/// Where the lease file keeps short leases, too, there are also users with jobs that take seconds.
+const JOBS: usize = 24;
+
+/// A run on three machines is long, and most requests in it fail. So it has few users, and as many keepers.
+const MACHINE_USERS: usize = 10;
+
 /// With independent nodes, more users would only cause split votes.
 const GUARDIANS: usize = 10;
 const REDLOCK_USERS: usize = 4;
@@ -71,6 +77,7 @@ pub(crate) fn check(world: &World, seed: u64, length: Duration) {
     let plan = plan::draw(seed, world.kinds, length);
     if let Err(report) = run(world, seed, length, &plan) {
         println!("{}, seed {seed}: BROKEN\n{report}", world.name);
+        if std::env::var("DBG").is_ok() { return; } // DBG
         let plan = shrink(world, seed, length, plan);
         let faults: Vec<_> = plan.iter().map(|fault| format!("  {fault}\n")).collect();
         panic!(
@@ -105,6 +112,7 @@ fn run(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> Result<(),
         }
     }
 
+    if std::env::var("DBG").is_ok() { for (at, n) in &history.faults { if !["Cut","Slow","Half","Dump"].iter().any(|k| n.starts_with(k)) { println!("   DBG {at:.1?} {n}"); } } for v in violations.iter().take(12) { println!("   DBGV {:.1?} {} {}", v.at, v.key, v.what); } if let Some(v) = violations.first() { std::fs::write(format!("/tmp/faults-hist-{name}-{seed}.txt"), history.excerpt(&v.key, Duration::ZERO, Duration::MAX)).unwrap(); } } // DBG
     let reports: Vec<_> = violations.iter().take(2).map(|violation| violation.report(&history)).collect();
     if reports.is_empty() {
         return Ok(());
@@ -148,6 +156,8 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
         let count = match world.shape {
             Shape::Voting(_) => GUARDIANS + REDLOCK_USERS + CROWDS,
             Shape::Group { .. } => USERS + WATCHERS + KEEPERS + SCHEDULERS,
+            Shape::Machines => 2 * MACHINE_USERS,
+            _ if world.promises.recovers_leases => USERS + WATCHERS + JOBS,
             _ if world.relies_on_lease_file() => USERS + WATCHERS + TENANTS + SCHEDULERS,
             _ => USERS + WATCHERS,
         };
@@ -158,8 +168,12 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
                 }
                 Shape::Voting(_) if index >= GUARDIANS => RedlockUser::new(stage, index, seed).live(),
                 Shape::Voting(_) => Guardian::new(stage, index, seed).live(),
+                Shape::Machines if index >= MACHINE_USERS => {
+                    Keeper::new(User::new(stage, index, seed), false).live()
+                }
                 _ if index < USERS => User::new(stage, index, seed).live(),
                 _ if index < USERS + WATCHERS => User::new(stage, index, seed).watch(),
+                _ if world.promises.recovers_leases => User::new(stage, index, seed).run_jobs(),
                 _ if index >= count - SCHEDULERS => User::new(stage, index, seed).schedule_jobs(),
                 _ if world.relies_on_lease_file() => User::new(stage, index, seed).hold_long_leases(),
                 _ => Keeper::new(User::new(stage, index, seed), world.reclaims_too_late).live(),

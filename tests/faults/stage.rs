@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{Clock, Cluster, Proxy, Server};
+use redislock_testkit::{Clock, Cluster, Proxy, SentinelGroup, Server};
 
 use crate::group::Group;
 use crate::history::At;
@@ -24,6 +24,8 @@ pub(crate) enum Servers {
     Clustered(Cluster),
     /// A primary and its replicas. Roles change, and several members may act as primary at once.
     Grouped(Group),
+    /// The same on three machines, each with a Sentinel.
+    Machines(SentinelGroup),
 }
 
 /// The state that the clients and the fault injectors of a run share.
@@ -64,6 +66,7 @@ impl Stage {
             Servers::Apart(servers) | Servers::Replicated(servers) => servers,
             Servers::Clustered(cluster) => cluster.nodes(),
             Servers::Grouped(group) => &group.members,
+            Servers::Machines(group) => &group.servers,
         }
     }
 
@@ -79,6 +82,18 @@ impl Stage {
             Servers::Grouped(group) => Some(group),
             _ => None,
         }
+    }
+
+    pub(crate) fn machines(&self) -> Option<&SentinelGroup> {
+        match &self.servers {
+            Servers::Machines(group) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// Whether several servers may act as the primary at once, so that each user has to find one by itself.
+    pub(crate) fn is_group(&self) -> bool {
+        matches!(self.servers, Servers::Grouped(_) | Servers::Machines(_))
     }
 
     pub(crate) fn now(&self) -> At {
@@ -139,7 +154,7 @@ impl Stage {
             thread::sleep(fault.at.saturating_sub(self.now()));
 
             // A group's faults and the calm take longer than scheduled, so the run can end before the schedule does.
-            if (self.group().is_some() || !calm.is_zero()) && self.is_over() {
+            if (self.is_group() || !calm.is_zero()) && self.is_over() {
                 return;
             }
 

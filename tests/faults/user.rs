@@ -3,6 +3,7 @@
 //! A user acquires a lock with random options, takes a few random [`Action`]s, and usually releases it. It records each
 //! request and its reply as an [`Event`], for the history checker.
 
+pub(crate) mod job;
 pub(crate) mod keeper;
 pub(crate) mod redlock;
 
@@ -168,6 +169,11 @@ impl<'s> User<'s> {
 
     /// Acquires a lock, uses it, and releases it, with the mistakes that real applications make.
     fn use_a_lock(&mut self) {
+        // An old primary that still grants gives no error, which would make anybody look for its successor.
+        if self.stage.machines().is_some() && one_in(&mut self.rng, 4) {
+            self.try_another_member();
+        }
+
         self.life += 1;
         let take = self.draw_acquisition();
 
@@ -189,7 +195,7 @@ impl<'s> User<'s> {
         let mut take = self.request(Verb::Acquire, keys);
 
         take.ttl = if self.rng.bool() { self.rng.u64(20..100) } else { self.rng.u64(100..=MAX_TTL) };
-        if self.stage.group().is_some() && one_in(&mut self.rng, 8) {
+        if self.stage.is_group() && one_in(&mut self.rng, 8) {
             take.ttl = self.rng.u64(MAX_TTL..=QUARANTINE_TIME);
         }
 
@@ -282,7 +288,7 @@ impl<'s> User<'s> {
     /// Sends a renewal or reentry, and retries once if the reply is lost. Returns whether the user still holds the lock.
     fn holds_on(&mut self, request: Request) -> bool {
         // In a group, retry on other members to find the new primary, as real clients do.
-        if self.stage.group().is_some() {
+        if self.stage.is_group() {
             let is_answer = |outcome: &Outcome| !matches!(outcome, Outcome::Lost | Outcome::Error);
             let answer = (0..40).find_map(|_| self.ask(request.clone()).filter(is_answer));
             return matches!(answer, Some(Outcome::Held(_)));
@@ -296,7 +302,7 @@ impl<'s> User<'s> {
     /// Most users wait with a mailbox. The others block their connection.
     fn uses_mailbox(&self, request: &Request) -> bool {
         // In a group, even the grant of a free lock waits for the replicas.
-        let may_wait = request.wait.is_some() || self.stage.group().is_some();
+        let may_wait = request.wait.is_some() || self.stage.is_group();
         request.takes() && may_wait && !request.session && self.index % 4 != 3
     }
 
@@ -340,9 +346,9 @@ impl<'s> User<'s> {
 
     /// Sends and records a request. Returns the outcome for its first key, or `None` without a connection or a valid reply.
     fn ask(&mut self, request: Request) -> Option<Outcome> {
-        let port = match self.stage.group() {
-            Some(_) => self.stage.port_of(self.member, self.is_far),
-            None => self.stage.port(&request.keys[0], self.is_far),
+        let port = match self.stage.is_group() {
+            true => self.stage.port_of(self.member, self.is_far),
+            false => self.stage.port(&request.keys[0], self.is_far),
         };
         if self.connection.as_ref().is_some_and(|(known, _)| *known != port) {
             self.hang_up(&request.keys);
@@ -412,10 +418,18 @@ impl<'s> User<'s> {
     }
 
     fn try_another_member(&mut self) {
-        if let Some(group) = self.stage.group() {
-            self.member = self.rng.usize(..group.members.len());
+        if self.stage.is_group() {
+            self.member = self.rng.usize(..self.stage.servers().len());
             self.pause(10, 40);
         }
+    }
+
+    /// On three machines, every second user asks a Sentinel for the primary. The others keep their server until it fails.
+    fn follow_sentinel(&mut self) {
+        let Some(group) = self.stage.machines().filter(|_| self.index.is_multiple_of(2)) else { return };
+        let asked = self.index % group.sentinels.len();
+
+        self.member = group.primary_according_to(asked).unwrap_or(self.member);
     }
 
     /// Disconnects, and records that for `keys`, which the user may still hold.

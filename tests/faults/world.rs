@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use redislock_testkit::{Builder, Clock, Cluster, Fsync, Server, Version, variant, wait_in_sync};
+use redislock_testkit::{
+    Builder, Clock, Cluster, Fsync, SentinelGroup, Server, Version, variant, wait_in_sync,
+};
 
 use crate::group::{Group, Manager};
 use crate::holds::LINGER;
+use crate::inject_sentinel::DOWN_AFTER;
 use crate::plan::Kind::{self, Clock as Step, *};
 use crate::promises::Promises;
+use crate::recovery::YOUTH;
 use crate::stage::Servers;
+use crate::user::job::SHORT_TTL;
 use crate::user::{MAX_TTL, QUARANTINE_TIME};
 
 /// The topology of a world.
@@ -25,6 +30,8 @@ pub(crate) enum Shape {
         replicas: usize,
         skew: i64,
     },
+    /// Three machines, each with a server and a Sentinel.
+    Machines,
 }
 
 /// A deployment, with the faults to inject and the guarantees to check.
@@ -37,6 +44,8 @@ pub(crate) struct World {
     pub(crate) promises: Promises,
     /// The name of a module build with a seeded bug, which the history checker must detect.
     pub(crate) planted: Option<&'static str>,
+    /// Whether every second server has the module of the last release, as during an upgrade.
+    pub(crate) is_mixed: bool,
     /// Whether the members of a group have the setting `replicas`.
     pub(crate) has_setting: bool,
     /// Whether they leave the setting `sync-long-leases` on.
@@ -56,6 +65,7 @@ pub(crate) fn one_server_that_lasts() -> World {
         kinds: &[Stop, Step, Evict, FailedSave, Cut, Slow, HalfOpen],
         promises: ALL,
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -71,6 +81,7 @@ pub(crate) fn one_server_that_syncs() -> World {
         kinds: &[Kill, PowerLoss, FullDisk, Stop, Evict, Cut, Slow, HalfOpen],
         promises: ALL,
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -86,6 +97,7 @@ pub(crate) fn one_server_that_forgets() -> World {
         kinds: &[Kill, Stop, Cut, Slow, HalfOpen],
         promises: Promises { is_durable: false, ..ALL },
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -116,6 +128,41 @@ pub(crate) fn default_settings_with_long_leases() -> World {
     }
 }
 
+/// One server that saves dumps, and whose users renew their leases. Only the scale of time differs from the default.
+pub(crate) fn default_settings_with_renewed_leases() -> World {
+    let usual = default_settings_on_one_server();
+
+    World {
+        name: "default_settings_with_renewed_leases",
+        settings: |builder| builder.save().module_args(["quarantine-time".to_owned(), SHORT_TTL.to_string()]),
+        kinds: &[KillPrimary, KillPrimary, KillPrimary, RestartPrimary, Dump, Dump, Cut, Slow, HalfOpen],
+        promises: Promises {
+            // A crash can undo the renewal that has shortened a lease.
+            transfer_delay: Duration::from_millis(MAX_TTL),
+            quarantine_time: Duration::from_millis(SHORT_TTL),
+            write_delay: Some(Duration::from_secs(1)),
+            recovers_leases: true,
+            ..usual.promises
+        },
+        ..usual
+    }
+}
+
+/// A primary and two replicas under three Sentinels, without the setting `replicas`. No lease is long. Only the length of a
+/// quarantine differs from the default.
+pub(crate) fn default_settings_under_sentinel() -> World {
+    World {
+        name: "default_settings_under_sentinel",
+        shape: Shape::Machines,
+        settings: |builder| {
+            builder.save().module_args(["quarantine-time".to_owned(), QUARANTINE_TIME.to_string()])
+        },
+        kinds: &[IsolateMachine, FreezeServer, KillServer, RestartServer, PlainFailover, Cut, Slow, HalfOpen],
+        has_setting: false,
+        ..replicas_promoted_by_hand()
+    }
+}
+
 /// A primary and a replica that swap roles with FAILOVER.
 pub(crate) fn failover() -> World {
     World {
@@ -126,6 +173,7 @@ pub(crate) fn failover() -> World {
         // LOCK.INFO may still go to the old primary.
         promises: Promises { has_current_info: false, transfer_delay: LINGER, ..ALL },
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -141,6 +189,7 @@ pub(crate) fn promotion() -> World {
         kinds: &[Promote, Sentinel, Stop, Evict, Cut, Slow, HalfOpen],
         promises: Promises { is_durable: false, has_current_info: false, transfer_delay: LINGER, ..ALL },
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -156,6 +205,7 @@ pub(crate) fn cluster() -> World {
         kinds: &[MoveSlot, MoveSlotAtomically, Cut, Slow, HalfOpen],
         promises: Promises { one_counter: false, has_current_info: false, transfer_delay: LINGER, ..ALL },
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -171,6 +221,7 @@ pub(crate) fn majority_that_forgets() -> World {
         kinds: &[Kill, Stop, Cut, Slow, HalfOpen, Partition],
         promises: Promises { is_durable: false, has_current_info: false, one_counter: false, ..ALL },
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -191,6 +242,7 @@ pub(crate) fn majority_without_a_common_clock() -> World {
         kinds: &[Stop, Step, Cut, Slow, HalfOpen, Partition],
         promises: Promises { is_durable: false, has_current_info: false, one_counter: false, ..ALL },
         planted: None,
+        is_mixed: false,
         has_setting: false,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -238,6 +290,7 @@ pub(crate) fn replicas_promoted_by_hand() -> World {
             ..ALL
         },
         planted: None,
+        is_mixed: false,
         has_setting: true,
         syncs_long_leases: false,
         reclaims_too_late: false,
@@ -306,7 +359,9 @@ impl World {
     /// Extends `length` for worlds that need longer runs. A failover and its quarantine take seconds, and so does
     /// detecting a missed hand-off.
     pub(crate) fn stretch(&self, length: Duration) -> Duration {
-        if matches!(self.shape, Shape::Group { .. })
+        if matches!(self.shape, Shape::Machines) {
+            8 * length
+        } else if matches!(self.shape, Shape::Group { .. })
             || self.kinds.contains(&StaleLease)
             || self.relies_on_lease_file()
         {
@@ -321,10 +376,13 @@ impl World {
         self.promises.write_delay.is_some()
     }
 
-    /// The least time between two crashes or changes of role. The quarantine must end, and new long leases must reach the
+    /// The least time between two crashes or changes of role. The quarantine must end, and new leases must reach the
     /// file, or the next fault has none that it must keep.
     pub(crate) fn calm(&self) -> Duration {
-        self.promises.write_delay.map_or(Duration::ZERO, |delay| self.promises.quarantine_time + 2 * delay)
+        let Some(delay) = self.promises.write_delay else { return Duration::ZERO };
+        let youth = if self.promises.recovers_leases { YOUTH } else { Duration::ZERO };
+
+        self.promises.quarantine_time + youth + 2 * delay
     }
 
     /// The longest lease of a run. Most groups allow leases that are longer than their `quarantine-time`.
@@ -332,6 +390,7 @@ impl World {
         match self.shape {
             Shape::Group { .. } if seed.is_multiple_of(5) => QUARANTINE_TIME,
             Shape::Group { .. } => 3 * QUARANTINE_TIME,
+            Shape::Machines => QUARANTINE_TIME,
             _ if self.relies_on_lease_file() => 10 * MAX_TTL,
             // On a busy machine, a short lease can expire during acquisition, which would look like a missed hand-off.
             _ if self.kinds.contains(&StaleLease) => 15 * MAX_TTL,
@@ -367,15 +426,17 @@ impl World {
             true => settings(builder.io_threads(2)),
             false => settings(builder),
         };
-        let start = |clock: &Clock| settings(Server::builder(version)).clock(clock);
         let clocks: Vec<_> = std::iter::repeat_with(Clock::new).take(self.size()).collect();
+        let builder = settings(Server::builder(version));
+
         let servers = match self.shape {
-            Shape::One | Shape::Voting(_) => {
-                Servers::Apart(clocks.iter().map(|clock| start(clock).start()).collect())
-            }
+            Shape::One | Shape::Voting(_) => Servers::Apart(
+                self.members(&builder, &clocks, seed).into_iter().map(Builder::start).collect(),
+            ),
             Shape::Replicated => {
-                let primary = start(&clocks[0]).start();
-                let replica = start(&clocks[1]).replica_of(&primary).start();
+                let mut members = self.members(&builder, &clocks, seed);
+                let primary = members.remove(0).start();
+                let replica = members.remove(0).replica_of(&primary).start();
                 wait_in_sync(&primary, &replica);
                 Servers::Replicated(vec![primary, replica])
             }
@@ -385,21 +446,41 @@ impl World {
 
                 // The default user stays on, because `without_link` overwrites and then clears the replicas' credentials.
                 let arguments = self.group_arguments(replicas, seed);
-                let member = settings(Server::builder(version)).default_user_on().module_args(arguments);
-                let members = clocks.iter().map(|clock| member.clone().clock(clock)).collect();
+                let member = builder.default_user_on().module_args(arguments);
 
-                Servers::Grouped(Group::start(manager, version, members, &member))
+                Servers::Grouped(Group::start(
+                    manager,
+                    version,
+                    self.members(&member, &clocks, seed),
+                    &member,
+                ))
+            }
+            Shape::Machines => {
+                let members = self.members(&builder, &clocks, seed);
+                Servers::Machines(SentinelGroup::start_with(members, clocks.len(), DOWN_AFTER))
             }
             Shape::Cluster => Servers::Clustered(Cluster::start_with(version, clocks.len(), settings)),
         };
         (servers, clocks)
     }
 
+    /// The settings of one server for each clock. In a mixed world, the seed decides which release begins as the primary.
+    fn members(&self, builder: &Builder, clocks: &[Clock], seed: u64) -> Vec<Builder> {
+        let member = |(clock, number): (&Clock, u64)| {
+            let member = builder.clone().clock(clock);
+            let is_old = self.is_mixed && number.is_multiple_of(2);
+
+            if is_old { member.module(variant("last_release")) } else { member }
+        };
+
+        clocks.iter().zip(seed..).map(member).collect()
+    }
+
     fn size(&self) -> usize {
         match self.shape {
             Shape::One => 1,
             Shape::Replicated => 2,
-            Shape::Cluster => 3,
+            Shape::Cluster | Shape::Machines => 3,
             Shape::Voting(size) => size,
             Shape::Group { replicas, .. } => replicas + 1,
         }

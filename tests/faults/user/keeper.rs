@@ -114,6 +114,7 @@ impl<'s> Keeper<'s> {
 
         while stage.now() < end && !stage.is_over() {
             self.user.pause(50, 300);
+            self.user.follow_sentinel();
 
             let holds = if is_fixed { stage.now() < lease.deadline } else { self.renew(&mut lease) };
             if !holds {
