@@ -129,6 +129,11 @@ async def survive(stages: list[Stage], machine: list[int], successor: int) -> No
     await each(stages, lambda stage: applications[stage].keeps_its_locks(successor, began + WATCHED_FOR))
     await until(lambda: grants(successor, f"{TAG}free"), bool)
 
+    excuse_slow_failover(stages, failover)
+
+
+def excuse_slow_failover(stages: list[Stage], failover: float) -> None:
+    """Makes lost locks inconclusive if the failover, in seconds, took longer than holders must survive."""
     for stage in stages:
         if failover > LONGEST_FAILOVER and isinstance(stage.failure, LocksLost):
             stage.failure = Inconclusive(f"{stage.failure}, but the failover took {failover:.0f} s")

@@ -29,6 +29,7 @@ import server_errors
 import sessions
 import several_keys
 import silence
+import stops
 import versions
 from registry import SCENARIOS
 from stage import BOUND, Driver, Inconclusive, LeftOut, MayBeLate, Stage, drive
@@ -54,6 +55,7 @@ TOPICS = [
     sessions,
     several_keys,
     silence,
+    stops,
     versions,
 ]
 SCENARIO_FILES = [topic.__file__ for topic in TOPICS]

@@ -7,6 +7,11 @@ case $1 in -* | *.conf) set -- "$FAMILY-server" "$@" ;; esac
 # redis:8 knows its server by this path, and drops root only for it.
 if [ "$(readlink -f "$(command -v "$1")")" = "/usr/local/bin/$FAMILY-server" ]; then
     if [ "$(id -u)" = 0 ]; then
+        # It corrects the owners in the data folder only if it knows all files there.
+        if [ -z "$(find . -mindepth 1 -maxdepth 1 ! -name '*.rdb' ! -name appendonlydir)" ]; then
+            chown -R "$FAMILY" .
+        fi
+
         exec /usr/bin/setpriv --reuid "$FAMILY" --regid "$FAMILY" --clear-groups "$0" "$@"
     fi
 

@@ -124,6 +124,23 @@ def test_the_module_can_be_left_out(container: Container) -> None:
         assert "lock" not in container.modules()
 
 
+def test_it_starts_on_a_new_volume_and_again_beside_its_lease_file(container: Container) -> None:
+    """A new volume belongs to root. Beside the lease file, the entry point of redis:8 corrects no owner."""
+    shutil.chown(container.root / "data", 0, 0)
+    (container.root / "data").chmod(0o755)
+    command = container.entrypoint + container.default_arguments
+
+    with container.started(command):
+        token = container.call("LOCK.ACQUIRE", "k", "anna", LONG)
+        assert token.isdigit()
+
+    assert (container.root / "data/.redislock-6379.leases").exists()
+
+    with container.started(command):
+        assert "lock_lease_file:ok" in container.call("INFO", "lock")
+        assert container.call("LOCK.RENEW", "k", "anna", LONG) == token
+
+
 def test_with_a_read_only_root_a_long_lease_survives_a_crash(container: Container) -> None:
     container.make_read_only("/data")
     command = [*container.entrypoint, "--appendonly", "no"]

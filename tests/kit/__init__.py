@@ -5,6 +5,7 @@ Put the folder `tests` on `PYTHONPATH` to import it.
 - `server` starts servers, and `resp` talks to them. `aio` offers both to asyncio programs.
 - `group` starts a primary with its replicas and Sentinels.
 - `haproxy` starts a real HAProxy.
+- `partition` cuts a server off from its group, but not from its clients.
 - `polling` asks a server that may be down.
 - `proxy` damages the bytes of a connection, and `network` holds back single commands.
 - `states` puts a server into a quarantine and other transient states, for tests in any language.

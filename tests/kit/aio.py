@@ -54,9 +54,9 @@ async def start(name: str, *options: str, module: Path | None = None, replicas: 
 
 
 @asynccontextmanager
-async def start_sentinel(name: str, primary_name: str, primary: int) -> AsyncIterator[int]:
-    """Runs a Sentinel that decides alone, and gives its port."""
-    config = f"sentinel monitor {primary_name} 127.0.0.1 {primary} 1"
+async def start_sentinel(name: str, primary_name: str, primary: int, config: str = "") -> AsyncIterator[int]:
+    """Runs a Sentinel that decides alone, with these further lines of configuration, and gives its port."""
+    config = f"sentinel monitor {primary_name} 127.0.0.1 {primary} 1\n{config}"
 
     async with running(Server(name, config=config, is_sentinel=True)) as sentinel:
         # After a pause of 2 s, such as a slow fsync, a Sentinel does nothing for 30 s. Redis 6.2 can't change that.

@@ -1,6 +1,7 @@
 """Which servers and which module the tests use. The Makefile sets the variables."""
 
 import os
+import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -16,6 +17,11 @@ VERSIONS = (os.environ.get("REDISLOCK_SERVERS") or "default").split(",")
 def server_program(version: str) -> Path:
     """The program of a server in scripts/servers.txt."""
     return SERVERS / version / "redis-server"
+
+
+def is_redis_6(version: str) -> bool:
+    """Whether this server is Redis 6.2, which lacks some settings."""
+    return b" v=6." in subprocess.check_output([server_program(version), "--version"])
 
 
 def last_commit() -> str:

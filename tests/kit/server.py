@@ -1,10 +1,11 @@
 """A real server on loopback."""
 
 import re
+import signal
 import subprocess
 import tempfile
-from collections.abc import Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
@@ -167,3 +168,14 @@ class Server:
     def info(self) -> dict[str, str]:
         """All fields of INFO."""
         return info_fields(self.call("INFO", "all" if self.is_sentinel else "everything"))
+
+
+@contextmanager
+def frozen(server: Server) -> Iterator[None]:
+    """Stops the server's process during the block. Its connections stay open."""
+    server.process.send_signal(signal.SIGSTOP)
+
+    try:
+        yield
+    finally:
+        server.process.send_signal(signal.SIGCONT)

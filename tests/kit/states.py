@@ -11,12 +11,11 @@ A test in Python uses `Group`. Any other test runs `python3 -B -m kit.states STA
 import argparse
 import os
 import signal
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from .paths import VERSIONS, server_program
+from .paths import VERSIONS, is_redis_6
 from .proxy import Proxy
 from .resp import Connection, ServerError
 from .server import Server
@@ -29,7 +28,7 @@ class Group:
     """A primary and its replica, until `stack` closes. Clients connect to `proxy`, which stands for a DNS name."""
 
     def __init__(self, stack: ExitStack) -> None:
-        self.is_redis_6 = b" v=6." in subprocess.check_output([server_program(VERSIONS[0]), "--version"])
+        self.is_redis_6 = is_redis_6(VERSIONS[0])
         debugging = "" if self.is_redis_6 else "enable-debug-command yes"
 
         self.primary = stack.enter_context(Server(config=debugging, settings=SETTINGS))

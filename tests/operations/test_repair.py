@@ -86,6 +86,9 @@ async def starts_only_after_a_repair(server: Node) -> None:
 
     await server.start()
 
+    # The failed start has begun a quarantine, which would hide what the repaired file has.
+    await server.ask("LOCK.QUARANTINE", "END")
+
 
 async def keys_of(server: Node) -> set[str]:
     return set(await server.ask("KEYS", "*"))
@@ -104,7 +107,7 @@ async def test_a_repair_keeps_a_copy_and_drops_only_the_damaged_write(site: Site
     assert await keys_of(server) == {"customer", "old", "recent"}
     assert await server.ask("LOCK.ACQUIRE", "recent", "ben", LONG_TTL) is None
 
-    # This is why the page says to wait: no quarantine protects the grant that the repair has dropped.
+    # This is why the page says to wait: the repair has dropped a grant, and a quarantine may end before its lease.
     assert await server.ask("LOCK.ACQUIRE", "torn", "ben", LONG_TTL)
 
 
