@@ -45,6 +45,11 @@ pub(crate) fn duration(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
 }
 
+/// A duration that is rounded up to seconds, such as `3m 21s`.
+pub(crate) fn whole_seconds(time: Duration) -> String {
+    duration(Duration::from_secs(millis(time).div_ceil(1000)))
+}
+
 /// A duration in at most six characters: `42ms`, `3.1s`, `12s`, `3m20s`, `5h07m`, `12d3h`.
 pub(crate) fn short_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();

@@ -27,6 +27,10 @@ pub enum Cause {
     TryAgain,
     /// The node may have lost locks, so it grants none for the `remaining` time.
     Quarantine { remaining: Option<Duration> },
+    /// The primary grants and renews nothing, because a replica may have replaced it.
+    Stopped,
+    /// The primary grants and renews nothing, because it has too few or too many replicas for a majority.
+    NoMajority,
     /// Too few replicas have acknowledged the grant.
     Unacknowledged,
     /// The wait would close a cycle of owners that wait for each other.
@@ -81,6 +85,9 @@ impl Vote {
         const PREFIXES: &[(&str, Cause)] = &[
             (ASK_AGAIN, Cause::MailboxEnded),
             ("TRYAGAIN", Cause::TryAgain),
+            ("NOREPLICAS this primary may have been replaced", Cause::Stopped),
+            ("NOREPLICAS not enough replicas", Cause::NoMajority),
+            ("NOREPLICAS more replicas", Cause::NoMajority),
             (UNACKNOWLEDGED, Cause::Unacknowledged),
             ("DEADLOCK", Cause::Deadlock),
             ("REPLACED", Cause::Replaced),

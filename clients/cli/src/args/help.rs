@@ -1,7 +1,7 @@
 //! Refuses a `-h` or `-V` that was not meant as a request for the help or the version.
 //!
-//! Both exit with 0, so `redislock -h HOST acquire -k a && work`, a habit from redis-cli, would work without a lock. So
-//! would `acquire -shared`, which contains `-h`. The rule is that the two may be combined only with the name of a
+//! Both exit with 0, so `redislock -h HOST acquire -k a -t 1m && work`, a habit from redis-cli, would work without a lock.
+//! So would `acquire -shared`, which contains `-h`. The rule is that the two may be combined only with the name of a
 //! subcommand and the global options. Nobody types `--help` or `--version` by mistake, so the rule leaves them out.
 
 use std::ffi::OsString;

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use crate::client::redis::{Cmd, cmd};
 use crate::client::{Server, Vote, node_failure};
 use crate::exit::{Failure, UNAVAILABLE};
+use crate::obstacle::Obstacle;
 use crate::query::holders::Holders;
 use crate::query::{self, Answer};
 
@@ -45,17 +46,12 @@ impl NodeFailure {
     pub(super) fn refused(server: &Server, error: String) -> Self {
         let vote = Vote::from_error(error);
 
-        match vote.cause() {
-            Some(ErrorCause::Quarantine { remaining: Some(left) }) => {
-                // The server's own text advises RECLAIM, which this program does not send.
-                let why = format!(
-                    "QUARANTINE {} milliseconds remaining: this server may have lost locks, so it renews none until then",
-                    left.as_millis()
-                );
-                Self::new(server, Cause::Quarantine { left }, &Vote::Unreachable(why))
-            }
-            _ => Self::new(server, Cause::Refused, &vote),
-        }
+        let cause = match Obstacle::of(&vote) {
+            Some(Obstacle::Quarantine { left }) => Cause::Quarantine { left },
+            _ => Cause::Refused,
+        };
+
+        Self::new(server, cause, &vote)
     }
 
     /// The server has replied, but that does not show the outcome, for this reason.

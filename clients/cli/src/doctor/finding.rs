@@ -34,7 +34,7 @@ pub(super) enum Severity {
 impl Finding {
     /// Whether a primary with this finding grants no lock now.
     pub(super) fn stops_locks(&self) -> bool {
-        const OUTAGES: [&str; 16] = [
+        const OUTAGES: [&str; 17] = [
             "module",
             "retired",
             "sentinel",
@@ -48,6 +48,7 @@ impl Finding {
             "saving",
             "min-replicas",
             "majority",
+            "stopped",
             "in-quarantine",
             "max-ttl",
             "refused",

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::facts::{Facts, Trial};
 use super::finding::{Finding, LOST_SERVERS};
 use super::usage::Usage;
+use crate::format;
 
 const SLOTS: u64 = 16_384;
 
@@ -16,6 +17,7 @@ pub(super) fn examine(server: &Facts, usage: &Usage) -> Vec<Finding> {
         cluster_down(server),
         out_of_memory(server),
         too_few_replicas(server),
+        stopped(server),
         in_quarantine(server),
         ttl_above_max(server, usage),
     ];
@@ -107,12 +109,27 @@ fn too_few_replicas(server: &Facts) -> Option<Finding> {
     })
 }
 
+/// The command is only in the text, so that no script runs it. Only the operator knows whether a replica was promoted.
+fn stopped(server: &Facts) -> Option<Finding> {
+    (server.info("lock_stopped") == "1").then(|| {
+        let why = format!(
+            "This primary has lost contact with its group, has stalled, or has restarted, so a replica may be the primary \
+             by now. Grants and renewals get NOREPLICAS until its replicas are back. Only if its replicas and Sentinels \
+             are down for good, end the stop with `{}`. If one of those replicas was promoted, that command gives locks \
+             two holders. {LOST_SERVERS}",
+            server.cli_command(&["LOCK.QUARANTINE", "END"])
+        );
+
+        server.finding("stopped", "this primary has stopped, because it may have been replaced", why, Vec::new())
+    })
+}
+
 /// There is no command to paste, since only the operator knows whether a client can still hold a lock.
 fn in_quarantine(server: &Facts) -> Option<Finding> {
     let left = server.info_number("lock_quarantine");
 
     (left > 0 && !server.is_replica()).then(|| {
-        let time = humantime::format_duration(Duration::from_secs(left.div_ceil(1000)));
+        let time = format::whole_seconds(Duration::from_millis(left));
         let problem = format!("a quarantine ({}) runs for another {time}", server.info("lock_quarantine_cause"));
 
         let why = "The server may have lost locks, so it grants no new ones until their leases have expired. Wait \

@@ -14,7 +14,7 @@ use super::subject::Subject;
 use super::table::{Table, shorten};
 use super::tables::{durations, open_lock, servers};
 use super::view::{LockId, View};
-use crate::format::escaped;
+use crate::format::{escaped, label};
 
 const PLAIN: Style = Style::new();
 const BOLD: Style = PLAIN.add_modifier(Modifier::BOLD);
@@ -194,6 +194,6 @@ fn row_style(table: &Table<Subject>, row: usize, selection: Selection) -> Style 
 fn draw_line(frame: &mut Frame, area: Rect, y: u16, text: &str, style: Style) {
     if y < area.height {
         let line_area = Rect { y: area.y + y, height: 1, ..area };
-        frame.render_widget(Line::styled(text, style), line_area);
+        frame.render_widget(Line::styled(label(text), style), line_area);
     }
 }

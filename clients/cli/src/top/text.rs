@@ -4,6 +4,7 @@ use super::subject::Subject;
 use super::table::Table;
 use super::tables::{durations, holds, incidents, queues, servers};
 use super::view::View;
+use crate::format::label;
 
 const MAX_PRINTED_ROWS: usize = 20;
 const DEFAULT_SORT_INDEX: usize = 0;
@@ -33,5 +34,7 @@ fn render_table(table: Table<Subject>) -> String {
     }
 
     let lines = [vec![header], table.notes, rows].concat();
-    lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
+
+    // Keys and owners are escaped already, but not the errors of the servers.
+    lines.iter().map(|line| format!("{}\n", label(line.trim_end()))).collect()
 }

@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
-use redislock_testkit::{Port, Server};
+use redislock_testkit::{Port, Proxy, Server};
 use tempfile::TempDir;
 
+use crate::support::steps::*;
 use crate::support::*;
 
 const BYTE_ORDER_MARK: &str = "\u{feff}";
@@ -334,4 +335,33 @@ fn a_certificate_from_an_unknown_authority_gets_no_advice_on_extensions() {
 
     assert!(status == 64 && messages.contains("UnknownIssuer"), "{status} {messages}");
     assert!(!messages.contains("basicConstraints"), "{messages}");
+}
+
+#[test]
+fn a_waiter_outlasts_a_wrong_certificate_after_a_good_connection() {
+    let [setup, stranger] = ["server", "server"].map(Setup::new);
+    let tls_address = |setup: &Setup| ([127, 0, 0, 1], setup.port.number).into();
+    let link = Proxy::new(tls_address(&setup));
+    hold(&setup.server, "first");
+
+    let call = "--cacert ca.crt --cert client.crt --key-file client.key exec -k k --wait 1m true";
+    let mut command = step(&format!("rediss://{}", link.addr()), call);
+    let waiter = command.current_dir(&setup.folder).spawn().unwrap();
+    wait_until("the request is queued", || setup.server.info("lock_waiters") == "1");
+
+    // The stranger's certificate is from another authority.
+    link.retarget(tls_address(&stranger));
+    link.cut();
+
+    // At first it only reconnects to its mailbox. When that has expired, it must send its request again.
+    wait_until("the request has left the queue", || setup.server.info("lock_waiters") == "0");
+
+    let refusals = || stranger.server.log().matches("Error accepting a client connection").count();
+    let earlier_refusals = refusals();
+    wait_until("it has tried again", || refusals() >= earlier_refusals + 3 || is_over(waiter.id()));
+
+    link.retarget(tls_address(&setup));
+    setup.server.connect().run("LOCK.RELEASE k first").int();
+
+    expect_end(waiter, 0);
 }

@@ -1,12 +1,55 @@
 //! `redislock doctor` and the module's default protection: the quarantine after a crash, and the lease file.
 
-use redislock_testkit::{Builder, Version, follow, on_every_server};
+use redislock_testkit::{Builder, Server, Version, follow, module_path, on_every_server, send};
 
 use crate::support::diagnosis::*;
+use crate::support::steps::*;
 use crate::support::*;
 
 fn without_aof(version: Version) -> Builder {
     good(version).config("appendonly", "no")
+}
+
+#[test]
+fn a_stock_server_passes() {
+    on_every_server(|version| {
+        let server = Server::builder(version.with_defaults()).module(module_path()).start();
+
+        is_well(&[&server.url()]);
+    });
+}
+
+#[test]
+fn a_slow_keepalive_is_advice_only_for_sessions_and_blocking_waits() {
+    let server = settings().config("tcp-keepalive", 300).start();
+    let url = server.url();
+    let advice = || {
+        let found = doctor(&[&url], &[]);
+        assert_eq!((found.status, found.rules()), (0, vec!["keepalive"]));
+        found
+    };
+
+    hold(&server, "job");
+    let mut through_mailbox = exec(&[&server], &["--wait", "forever"], "true").spawn().unwrap();
+    wait_until("the request is queued", || server.info("lock_waiters") == "1");
+    is_well(&[&url]);
+
+    let mut session = server.connect();
+    session.run("LOCK.ACQUIRE other job 600000 SESSION").int();
+    advice();
+    session.run("LOCK.RELEASE other job").int();
+
+    let mut blocking = server.connect();
+    send!(blocking, "LOCK.ACQUIRE", "k", "next", 600_000, "WAIT", 0);
+    wait_until("both requests are queued", || server.info("lock_waiters") == "2");
+
+    // Its mailbox would hide the blocking wait between two reads.
+    signal(through_mailbox.id(), "TERM");
+    end(&mut through_mailbox);
+    wait_until("the mailbox is gone", || server.info("lock_mailboxes") == "0");
+
+    advice().fix("");
+    is_well(&[&url]);
 }
 
 #[test]
@@ -40,7 +83,7 @@ fn the_recommended_redlock_node_passes_with_advice_on_long_leases() {
 fn a_lease_file_that_can_not_be_opened_is_a_danger() {
     on_every_server(|version| {
         let server = without_aof(version).start();
-        let file = server.dir().join(format!(".redislock-{}.leases", server.port()));
+        let file = server.lease_file();
 
         // Not even root can open a directory for writing.
         server.kill9();

@@ -205,7 +205,7 @@ fn renew_does_not_reclaim_a_lease_in_a_quarantine() {
     primary.restart();
     wait_until("the primary has a majority", || primary.info("lock_majority") == "1");
 
-    assert!(expect(&primary.url(), RENEW, 69).contains("QUARANTINE"));
+    assert!(expect(&primary.url(), RENEW, 69).contains("in quarantine"));
     assert!(!is_renewed(&primary));
 
     end_quarantine();

@@ -446,3 +446,24 @@ fn a_command_under_setsid_keeps_the_lock_in_a_pid_namespace() {
     assert_eq!(end(&mut job.leader), 7);
     assert_eq!(job.signals_of("program"), ["TERM"]);
 }
+
+#[test]
+fn no_command_starts_with_the_proc_of_another_pid_namespace() {
+    let unshare = "unshare --map-root-user --pid --fork";
+    if !can_run_through(&format!("{unshare} --mount-proc")) {
+        return;
+    }
+    let server = server();
+    let call = "redislock --node-timeout 20s exec -k k echo ran";
+
+    let (status, output, message) = shell(&format!("{unshare} {call}"), &server);
+
+    assert_eq!((status, output.as_str()), (70, ""), "{message}");
+    assert!(message.contains("another PID namespace"), "{message}");
+    assert_eq!(server.info("lock_grants"), "0");
+
+    assert_eq!(succeeds(&format!("{unshare} --mount-proc {call}"), &server), "ran\n");
+
+    // This runs no command, so it needs no /proc.
+    succeeds(&format!("{unshare} redislock --node-timeout 20s acquire -k k -t 10m"), &server);
+}

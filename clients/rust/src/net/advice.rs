@@ -12,6 +12,8 @@ const CERTIFICATE_ADVICE: &str = "The certificates of the server and of the clie
     basicConstraints=CA:FALSE, even if they are self-signed. Add it with -addext in `openssl req`, or with -extfile \
     in `openssl x509`";
 
+pub(super) const REFUSED_CERTIFICATE: &str = "a certificate is missing or refused";
+
 const PASSWORD_ADVICE: &str =
     "The password is used exactly as it is given, so check it for quotes and stray spaces";
 
@@ -43,7 +45,7 @@ pub fn explain_connection_error(error: RedisError, login: &RedisConnectionInfo) 
 }
 
 fn refused_certificate(why: String) -> RedisError {
-    (ErrorKind::InvalidClientConfig, "a certificate is missing or refused", why).into()
+    (ErrorKind::InvalidClientConfig, REFUSED_CERTIFICATE, why).into()
 }
 
 /// The redis crate keeps the error of rustls inside an I/O error, and that inside an `Arc`.

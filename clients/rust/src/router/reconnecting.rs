@@ -13,9 +13,13 @@ impl Router {
     /// Writes the requests that have waited for this connection to open.
     pub(crate) fn handle_open(&mut self, connection: ConnectionId) {
         let Some(&Connection { server, role, .. }) = self.cx.connections.get(connection) else { return };
-        let server = &mut self.servers[server];
-        self.was_reached[server.peer.node] = true;
+        let node = self.servers[server].peer.node;
+        let is_entry_of_cluster = server == node && self.servers.slot_table(node).is_some();
 
+        self.was_reached[node] = true;
+        self.was_primary_reached[node] |= !is_entry_of_cluster;
+
+        let server = &mut self.servers[server];
         match role {
             Role::Shared => server.shared.opened(),
             Role::Spare => server.shared.spare_opened(&mut self.cx),
@@ -25,6 +29,11 @@ impl Router {
         for id in self.cx.connections.mark_open(connection) {
             self.requests[id].attach(connection, &mut self.cx);
         }
+    }
+
+    /// Whether a connection was ever made to a server that keeps this node's locks.
+    pub(crate) fn was_primary_reached(&self, node: usize) -> bool {
+        self.was_primary_reached[node]
     }
 
     /// Closes a connection that has broken, could not be opened, or is no longer needed.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::obstacle::Obstacle;
+
 /// A counter of INFO that `top` shows as events per second.
 pub(crate) struct Rate {
     pub(crate) title: &'static str,
@@ -49,14 +51,28 @@ impl Stats {
     }
 
     /// Why the server grants nothing now; `None` if it does grant.
-    pub(crate) fn why_not_granting(&self) -> Option<String> {
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         if self.number("lock_majority") == Some(0) {
-            return Some("no majority".to_owned());
+            return Some(Obstacle::NoMajority);
+        }
+        if self.number("lock_stopped") == Some(1) {
+            return Some(Obstacle::Stopped);
         }
 
         let left = self.number("lock_quarantine").filter(|left| *left > 0)?;
-        let cause = self.fields.get("lock_quarantine_cause").map_or("", String::as_str);
-        Some(format!("quarantine {}s ({})", left.div_ceil(1000), cause.escape_default()))
+        Some(Obstacle::Quarantine { left: Duration::from_millis(left) })
+    }
+
+    /// The same in a few words.
+    pub(crate) fn why_not_granting(&self) -> Option<String> {
+        Some(match self.obstacle()? {
+            Obstacle::NoMajority => "no majority".to_owned(),
+            Obstacle::Stopped => "stopped, since it may have been replaced".to_owned(),
+            Obstacle::Quarantine { left } => {
+                let cause = self.fields.get("lock_quarantine_cause").map_or("", String::as_str);
+                format!("quarantine {}s ({cause})", left.as_millis().div_ceil(1000))
+            }
+        })
     }
 
     /// The rates since an earlier sample. A rate is `None` if its counter is missing or was reset.
@@ -176,6 +192,9 @@ mod tests {
         assert_eq!(state(0, 0).unwrap(), "no majority");
         assert_eq!(state(1, 58_001).unwrap(), "quarantine 59s (start)");
         assert_eq!(Stats::parse(LATER).why_not_granting(), None);
+
+        assert_eq!(Stats::parse("lock_stopped:0").obstacle(), None);
+        assert_eq!(Stats::parse("lock_stopped:1\r\nlock_quarantine:9").obstacle(), Some(Obstacle::Stopped));
     }
 
     #[test]
