@@ -7,6 +7,8 @@
   part of the queue was passed over.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
+- `hold NAME URLS LOCKS`: takes so many locks before its first answer, and keeps renewing them. Answers how many of
+  them it still holds. Only Go needs it.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Python needs it.
 
 Java, Go, PHP and asyncio lack `line`. The workers of PHP are processes, so it lacks `many`, too: each process has a key
@@ -32,15 +34,18 @@ from servers import NODE, PACKAGES, Server, StartServer
 HERE = Path(__file__).resolve().parent
 # Each program has the same number.
 LOCKS_PER_WORKER = 20
-LARAVEL_CASES = {"short": "a lock of 10 s", "long": "a lock of 60 s", "job": "a unique job"}
+LARAVEL_CASES = {"long": "a lock of 60 s", "request": "a request's first lock", "job": "a unique job"}
+JAVA_KINDS = {"semaphore": "a semaphore", "read": "a read lock", "multi": "a lock on three keys"}
 PROGRAMS: dict[str, list[str | Path]] = {
     "rust": [PACKAGES / "peers"],
+    "rust-threads": ["env", "WORKER_THREADS=2", PACKAGES / "peers"],
     "python": [sys.executable, HERE / "locks.py"],
     "python-url": ["env", "FROM_URL=1", sys.executable, HERE / "locks.py"],
     "python-asyncio": [sys.executable, HERE / "locks_asyncio.py"],
     "node": ["env", "--chdir", NODE, "node", "--input-type=module", "--eval", (HERE / "locks.mjs").read_text()],
     "go": [PACKAGES / "go/locks"],
     "java": [PACKAGES / "java/locks"],
+    **{f"java-{kind}": ["env", f"KIND={kind}", PACKAGES / "java/locks"] for kind in JAVA_KINDS},
     "php": ["php", HERE / "php/locks.php"],
     **{f"php-{case}": ["env", f"APPLICATION={case}", "php", HERE / "php/locks.php"] for case in LARAVEL_CASES},
 }
@@ -86,6 +91,11 @@ class Program:
         _, _, after_name = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")
         user, kernel = after_name.split()[11:13]
         return (int(user) + int(kernel)) / os.sysconf("SC_CLK_TCK") * 1e6
+
+    def memory(self) -> int:
+        """Its resident bytes."""
+        _, resident_pages, *_ = Path(f"/proc/{self.process.pid}/statm").read_text().split()
+        return int(resident_pages) * os.sysconf("SC_PAGE_SIZE")
 
     def ask(self, *order: float, limit: float = 30) -> Any:
         self.say(*order)

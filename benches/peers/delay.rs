@@ -23,8 +23,9 @@ fn main() -> std::io::Result<()> {
         panic!("usage: delay PORT SERVER_PORT MICROSECONDS");
     };
 
+    let delay = Duration::from_micros(micros.into());
     let (link, packets) = channel();
-    thread::spawn(move || deliver(&packets, Duration::from_micros(micros.into())));
+    thread::spawn(move || deliver(&packets, delay));
 
     for client in TcpListener::bind(("127.0.0.1", port))?.incoming() {
         let client = Arc::new(client?);
@@ -34,7 +35,11 @@ fn main() -> std::io::Result<()> {
             to.set_nodelay(true)?;
 
             let link = link.clone();
-            thread::spawn(move || receive(&from, &to, &link));
+            thread::spawn(move || {
+                // Over a network, TCP's handshake takes a round trip.
+                thread::sleep(2 * delay);
+                receive(&from, &to, &link);
+            });
         }
     }
 

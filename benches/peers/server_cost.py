@@ -11,6 +11,7 @@ module, which gets rows of its own.
 import os
 import re
 import sys
+import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -33,7 +34,7 @@ from kit.server import Server
 # So the servers are started anew for each round.
 TIMED_ROUNDS = repeats(20)
 COUNTED_ROUNDS = repeats(3)
-# Filling the servers takes most of the time of such a round.
+# Filling the servers or waiting takes most of the time of such a round.
 CROWDED_ROUNDS = repeats(8)
 MANY_LOCKS = 10_000 if SMOKE else 1_000_000
 # How often each load runs in a round. A turn takes milliseconds, so that all loads meet the same speed of the machine.
@@ -72,6 +73,10 @@ class Comparison(NamedTuple):
     held_locks: int = 1
     # Whether the time of other threads is left out. They may do the work of one load during the turn of the next.
     is_main_thread_only: bool = False
+    # How many seconds pass between the setup and the first command.
+    age: float = 0
+    # For how many seconds after its last reply a turn goes on, so that the work of other threads counts, too.
+    settling_time: float = 0
 
 
 LOCKS = {
@@ -115,6 +120,8 @@ COMPARISONS = {
     "SET EX, not pipelined": Comparison(other_application(SET_EX), keys=200, pipeline=1),
 }
 BESIDE_MANY_LOCKS = {title: COMPARISONS[title]._replace(held_locks=MANY_LOCKS) for title in ["SET EX", "EXPIRE"]}
+# The module writes a lease to its file if that changes at an age above a second, as in every real renewal.
+OLDER_RENEWALS = {"older leases": Comparison(RENEWALS, keys=10_000, age=1.1, settling_time=0.15)}
 
 
 class Meter:
@@ -157,6 +164,8 @@ class Meter:
         main_only = comparison.is_main_thread_only
         before = self.instructions() if counts_instructions else self.microseconds(main_only)
         replies = self.send(pipelines, comparison.pipeline)
+        if comparison.settling_time:
+            time.sleep(comparison.settling_time)
         cost = self.instructions() if counts_instructions else self.microseconds(main_only) - before
 
         if any((reply is None) != comparison.is_refused for reply in replies):
@@ -239,6 +248,7 @@ def play_round(
     # Loads that share a server have the same setup.
     for each, load in {meters[name]: load for name, load in comparison.loads.items()}.items():
         each.prepare(load, comparison)
+    time.sleep(comparison.age)
 
     # This lets the servers finish growing their hash tables and buffers.
     for name in comparison.loads:
@@ -284,6 +294,10 @@ def beside_many_locks() -> Table:
     return processor_time(BESIDE_MANY_LOCKS, CROWDED_ROUNDS)
 
 
+def older_renewals() -> Table:
+    return processor_time(OLDER_RENEWALS, CROWDED_ROUNDS)
+
+
 def instructions(comparisons: dict[str, Comparison] = COMPARISONS) -> Table:
     shorter = {title: each._replace(keys=min(each.keys, MOST_COUNTED_KEYS)) for title, each in comparisons.items()}
     played = play_rounds(shorter, COUNTED_ROUNDS, counts_instructions=True)
@@ -303,14 +317,15 @@ def with_builds(comparison: Comparison, builds: list[str]) -> Comparison:
 def main() -> None:
     measures = {"time": processor_time, "instructions": instructions}
     measure, *words = sys.argv[1:] or [""]
-    titles = [word for word in words if word in COMPARISONS] or list(COMPARISONS)
-    builds = [word for word in words if word not in COMPARISONS]
+    known = COMPARISONS | OLDER_RENEWALS
+    titles = [word for word in words if word in known] or list(COMPARISONS)
+    builds = [word for word in words if word not in known]
 
     if measure not in measures or not all(map(os.path.isfile, builds)):
-        sys.exit(f"{__doc__}\nThe comparisons are: {'; '.join(COMPARISONS)}")
+        sys.exit(f"{__doc__}\nThe comparisons are: {'; '.join(known)}")
 
     os.sched_setaffinity(0, CLIENT_CORES)
-    print_table(measures[measure]({title: with_builds(COMPARISONS[title], builds) for title in titles}))
+    print_table(measures[measure]({title: with_builds(known[title], builds) for title in titles}))
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import server_cost
-from contestants import LARAVEL_CASES, Contestant
+from contestants import JAVA_KINDS, LARAVEL_CASES, Contestant
 from cores import CORES, on
 from effort import SMOKE, repeats
 from expiry import expiry
@@ -19,7 +19,7 @@ from figures import Table
 from memory import memory
 from replicas_cost import replicas_cost
 from servers import PACKAGES, Redis, Server, StartServer, distant_redis_server, etcd, postgres, redis_server
-from timing import alone, contended, in_batches, kill_holders, many_workers, one_queue
+from timing import alone, contended, holding, in_batches, kill_holders, many_workers, one_queue
 
 from kit.paths import MODULE, ROOT
 
@@ -28,13 +28,14 @@ LIBRARIES = {
     "python": ["redislock", "redis-py", "python-redis-lock"],
     "python-asyncio": ["redislock", "redis-py"],
     "node": ["redislock", "redis-semaphore", "node-redlock"],
-    "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
+    "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling"],
     "go": ["redislock", "bsm/redislock", "redsync", "rueidislock"],
     "rust": ["redislock", "rslock"],
     "php": ["redislock", "Laravel"],
 }
 MANY_TASKS = 64
 MANY_WORKERS = 16
+HELD_LOCKS = 100 if SMOKE else 10_000
 CONTENDING_WORKERS = 50
 CONTENDING_PHP_PROCESSES = 20
 REDLOCK_NODES = 3
@@ -82,16 +83,26 @@ def commands() -> Table:
 
 
 def uncontended(language: str, start: StartRedis = redis_server) -> Table:
-    contestants = on_redis(language, LIBRARIES[language], start)
-
-    columns = {"free": alone(contestants)}
-    if language == "rust":
-        columns["many tasks"] = alone(contestants, tasks=MANY_TASKS)
-    return columns
+    return {"free": alone(on_redis(language, LIBRARIES[language], start))}
 
 
 def free_locks_of_workers(language: str) -> Table:
     return {"many workers": many_workers(on_redis(language, LIBRARIES[language]), MANY_WORKERS)}
+
+
+def rust_on_worker_threads() -> Table:
+    return {"many workers": many_workers(on_redis("rust-threads", LIBRARIES["rust"]), MANY_WORKERS)}
+
+
+def kinds_of_locks() -> Table:
+    return {
+        head: many_workers(on_redis(f"java-{kind}", ["redislock", "Redisson"]), MANY_WORKERS)
+        for kind, head in JAVA_KINDS.items()
+    }
+
+
+def held_locks() -> Table:
+    return {"held": holding(on_redis("go", ["redislock", "rueidislock"]), HELD_LOCKS)}
 
 
 def python_from_url() -> Table:
@@ -99,7 +110,10 @@ def python_from_url() -> Table:
 
 
 def laravel() -> Table:
-    return {head: alone(on_redis(f"php-{case}", LIBRARIES["php"])) for case, head in LARAVEL_CASES.items()}
+    return {
+        head: alone(on_redis(f"php-{case}", LIBRARIES["php"], distant_redis_server))
+        for case, head in LARAVEL_CASES.items()
+    }
 
 
 def contended_lock(language: str, names: list[str]) -> Table:
@@ -144,7 +158,7 @@ def other(name: str, start: StartServer, *settings: str) -> Table:
 
 def killed() -> Table:
     """All are in Python, since a connection closes only when the kernel has freed the memory of its process."""
-    contestants = on_redis("python", ["redislock", "redislock-session", "redis-py", "python-redis-lock"])
+    contestants = on_redis("python", ["redislock", "redislock-session", "redis-py"])
     contestants += [Contestant("python", "PostgreSQL", (postgres,)), Contestant("python", "etcd", (etcd,))]
 
     return {"time": in_batches(contestants, kill_holders, repeats(3))}
@@ -173,6 +187,7 @@ def output_of(*command: str | Path) -> str:
 TABLES = {
     "server": Measurement(server_cost.processor_time, []),
     "instructions": Measurement(server_cost.instructions, []),
+    "renewals": Measurement(server_cost.older_renewals, []),
     "many-locks": Measurement(server_cost.beside_many_locks, []),
     "replicas-cost": Measurement(replicas_cost, []),
     "memory": Measurement(memory, []),
@@ -182,7 +197,10 @@ TABLES = {
     **{f"{name}-workers": Measurement(partial(free_locks_of_workers, name), [runtime_of(name)]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),
     "python-url": Measurement(python_from_url, ["python"]),
-    "laravel": Measurement(laravel, ["php"]),
+    "laravel": Measurement(laravel, ["php", "delay"]),
+    "rust-threads": Measurement(rust_on_worker_threads, ["rust"]),
+    "java-kinds": Measurement(kinds_of_locks, ["java"]),
+    "go-holding": Measurement(held_locks, ["go"]),
     "commands-contended": Measurement(partial(contended_lock, "rust", ["LOCK"]), ["rust", "delay"]),
     **{
         f"{name}-contended": Measurement(partial(contended_lock, name, libraries), [runtime_of(name), "delay"])

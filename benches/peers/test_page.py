@@ -55,6 +55,16 @@ def test_an_overlap_with_replicas_and_a_failed_row_are_not_hidden(results: Any, 
     assert "| redislock | 3.0 s (split votes: 2) |" in page
 
 
+def test_a_later_run_names_only_its_tables_and_its_other_versions(results: Any, tmp_path: Path) -> None:
+    results["etcd"]["machine"]["date"] = "2999-01-01"
+    results["etcd"]["versions"]["etcd"] = "99.0"
+
+    (row,) = (line for line in page_of(results, tmp_path).splitlines() if "2999-01-01" in line)
+
+    assert row.startswith("| `etcd` |")
+    assert row.endswith("| etcd 99.0 |")
+
+
 def test_a_missing_table_leaves_the_other_sections(results: Any, tmp_path: Path) -> None:
     del results["etcd"]
     page = page_of(results, tmp_path)

@@ -6,16 +6,16 @@ from .results import NOT_MEASURED, Results, ratio, time_cell
 LOCKS = {
     "SET": "`SET NX PX`, released by a script",
     "redislock": "**redislock, as the client libraries use it**",
-    "bare": "redislock, `LOCK.ACQUIRE` without options",
     "SET DELEX": "`SET NX PX`, released by `DELEX`",
     "Lua token": "Lua, with fencing tokens",
     "Lua reentrant": "Lua, reentrant and with fencing tokens",
 }
 TIME_COLUMNS = {"pipelined": "pipelined", "not pipelined": "not pipelined", "append-only file": "pipelined, with AOF"}
+# By their table and its column.
 REQUESTS = {
-    "refused": "a refusal, against `SET NX`",
-    "renewal": "a renewal, against a script",
-    "long lease": "a lock of 300 s and its release, against one of 30 s, in the main thread",
+    ("server", "refused"): "a refusal, against `SET NX`",
+    ("renewals", "older leases"): "a renewal among 10,000 leases older than a second, against a script, in all threads",
+    ("server", "long lease"): "a lock of 300 s and its release, against one of 30 s, in the main thread",
 }
 OTHER_COMMANDS = {
     "GET": "`GET`, pipelined",
@@ -51,10 +51,9 @@ def instructions_cell(results: Results, name: str) -> str:
 
 
 def requests(results: Results) -> str:
-    times = results["server"]
     rows = [
-        [label, time_cell(times[title], "redislock", "time") if title in times else NOT_MEASURED]
-        for title, label in REQUESTS.items()
+        [label, time_cell(results[name][title], "redislock", "time") if title in results[name] else NOT_MEASURED]
+        for (name, title), label in REQUESTS.items()
     ]
 
     return table(["request", "pipelined"], rows)

@@ -48,16 +48,40 @@ var contestants = map[string]func(url string) acquire{
 		}
 	},
 	"rueidislock": func(url string) acquire {
-		locker := must(rueidislock.NewLocker(rueidislock.LockerOption{
-			ClientOption: rueidis.MustParseURL(url), KeyMajority: 1, KeyValidity: lease, NoLoopTracking: true,
-			// With its default of 20 ms, one slow reply can make it wait for a free lock.
-			TryNextAfter: 5 * time.Second,
-		}))
+		locker := rueidisLocker(url)
 		return func(ctx context.Context, key string) func() {
 			_, release, err := locker.WithContext(ctx, key)
 			return must(release, err)
 		}
 	},
+}
+
+// keep takes a lock that is renewed in the background, and returns a check that fails when the lock is lost.
+type keep func(ctx context.Context, key string) (check func() error)
+
+// holders are the contestants that can renew in the background.
+var holders = map[string]func(url string) keep{
+	"redislock": func(url string) keep {
+		locker, options := redislock.New(client(url)), &redislock.Options{AutoRefresh: true}
+		return func(ctx context.Context, key string) func() error {
+			return must(locker.Obtain(ctx, key, lease, options)).Err
+		}
+	},
+	"rueidislock": func(url string) keep {
+		locker := rueidisLocker(url)
+		return func(ctx context.Context, key string) func() error {
+			whileHeld, _, err := locker.WithContext(ctx, key)
+			return must(whileHeld, err).Err
+		}
+	},
+}
+
+func rueidisLocker(url string) rueidislock.Locker {
+	return must(rueidislock.NewLocker(rueidislock.LockerOption{
+		ClientOption: rueidis.MustParseURL(url), KeyMajority: 1, KeyValidity: lease, NoLoopTracking: true,
+		// With its default of 20 ms, one slow reply can make it wait for a free lock.
+		TryNextAfter: 5 * time.Second,
+	}))
 }
 
 func client(url string) *redis.Client { return redis.NewClient(must(redis.ParseURL(url))) }

@@ -1,4 +1,4 @@
-// The contestants of `make bench-peers` that are written in Go: `locks alone|many|hot NAME URL NUMBER`.
+// The contestants of `make bench-peers` that are written in Go: `locks alone|many|hot|hold NAME URL NUMBER`.
 // contestants.py in the folder above describes the orders.
 package main
 
@@ -24,10 +24,17 @@ func main() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 
-	lock := contestants[os.Args[2]](os.Args[3])
+	what, name, url := os.Args[1], os.Args[2], os.Args[3]
 	number := must(strconv.Atoi(os.Args[4]))
 
-	switch what := os.Args[1]; what {
+	if what == "hold" {
+		hold(ctx, holders[name](url), number)
+		return
+	}
+
+	lock := contestants[name](url)
+
+	switch what {
 	case "alone":
 		serve(func(count int, seconds float64) any { return alone(ctx, lock, count, seconds) })
 	case "many":
@@ -79,6 +86,25 @@ func many(ctx context.Context, lock acquire, workers, count int, seconds float64
 		times = append(times, micros(start)/float64(workers*locksPerWorker))
 	}
 	return times
+}
+
+// hold takes so many locks, and answers each order with the number of those that it has not lost.
+func hold(ctx context.Context, lock keep, count int) {
+	checks := make([]func() error, count)
+	for number := range checks {
+		checks[number] = lock(ctx, "held:"+strconv.Itoa(number))
+	}
+
+	serve(func(int, float64) any {
+		held := 0
+		for _, check := range checks {
+			if check() == nil {
+				held++
+			}
+		}
+
+		return held
+	})
 }
 
 // hot lets the workers contend for so many seconds, and returns how long each grant was waited for.

@@ -38,12 +38,21 @@ function store(string $name, string $url): RedisStore
 /** @return Closure(): bool Takes and releases a lock. */
 function inApplication(string $case, string $name, string $url): Closure
 {
-    $redis = ['client' => 'phpredis', 'options' => ['prefix' => 'app:'], 'default' => ['url' => $url]];
-    LaravelApp::boot($redis, ['driver' => $name === 'Laravel' ? 'redis' : $name]);
+    // Laravel's default configuration names the database, so each new connection sends SELECT.
+    $default = ['url' => $url, 'database' => '0'];
+    $redis = ['client' => 'phpredis', 'options' => ['prefix' => 'app:'], 'default' => $default];
+
+    $app = LaravelApp::boot($redis, ['driver' => $name === 'Laravel' ? 'redis' : $name]);
+    $app['redis']->connection()->ping();
 
     return match ($case) {
-        'short' => fn (): bool => Cache::lock('bench', 10)->get(fn () => true),
         'long' => fn (): bool => Cache::lock('bench', 60)->get(fn () => true),
+        // Each request has a new cache store. Its `default` connection is open, as after reading the session.
+        'request' => function (): bool {
+            Cache::forgetDriver();
+
+            return Cache::lock('bench', 60)->get(fn () => true);
+        },
         // What the dispatcher and the worker do with the lock, without the queue.
         'job' => function (): bool {
             $isUnique = Cache::lock('laravel_unique_job:bench')->get();

@@ -1,7 +1,8 @@
 //! The contestants of `make bench-peers` that are written in Rust: `peers WHAT NAME URLS NUMBER`. What it understands is
 //! said in benches/peers/contestants.py, which starts it.
 //!
-//! All work runs in one thread, so that the server has the other core of a small machine for itself.
+//! All work runs in one thread, so that the server has the other core of a small machine for itself. With the variable
+//! `WORKER_THREADS`, the tasks of `many` run on tokio's multi-threaded runtime, which is the default of `#[tokio::main]`.
 
 mod commands;
 mod locks;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use locks::{Contestant, Lock};
 use timer::sleep_exactly;
 use tokio::io::{AsyncBufReadExt, BufReader, Stdin};
+use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -34,11 +36,13 @@ const HOT_WORK: Duration = Duration::from_millis(1);
 const LOCKS_PER_TASK: u64 = 20;
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(timer::THREADS)
-        .build();
+    let mut builder = Builder::new_current_thread();
+    if let Ok(threads) = std::env::var("WORKER_THREADS") {
+        builder = Builder::new_multi_thread();
+        builder.worker_threads(threads.parse().expect("a number"));
+    }
 
+    let runtime = builder.enable_all().max_blocking_threads(timer::THREADS).build();
     runtime.expect("a runtime").block_on(serve());
 }
 
@@ -96,6 +100,8 @@ async fn alone(contestant: &Contestant, orders: &mut Orders) {
 
 /// Lets each task take a free lock of its own again and again, and answers the time per lock of each batch.
 async fn many(contestant: &Contestant, tasks: u64, orders: &mut Orders) {
+    let has_workers = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+
     let mut locks = Vec::new();
     for task in 0..tasks {
         locks.push(contestant.lock_on(format!("free:{task}")).await);
@@ -110,13 +116,19 @@ async fn many(contestant: &Contestant, tasks: u64, orders: &mut Orders) {
             let start = Instant::now();
             let mut running = JoinSet::new();
             for mut lock in locks {
-                running.spawn_local(async move {
+                let task = async move {
                     for _ in 0..LOCKS_PER_TASK {
                         lock.acquire().await;
                         lock.release().await;
                     }
                     lock
-                });
+                };
+
+                if has_workers {
+                    running.spawn(task);
+                } else {
+                    running.spawn_local(task);
+                }
             }
 
             locks = running.join_all().await;

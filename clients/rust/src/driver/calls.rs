@@ -72,8 +72,9 @@ struct PendingCall<'a> {
 impl PendingCall<'_> {
     /// Starts the operation.
     ///
-    /// Writing to the socket costs more than all the rest. So on a busy connection the commands are only buffered, and the
-    /// task yields. Its next poll writes them, together with those of all tasks that have run in between.
+    /// Writing to the socket costs more than all the rest. So on a busy connection, or in a burst of callers, the commands
+    /// are only buffered, and the task yields. Its next poll writes them, together with those of all tasks that have run
+    /// in between.
     fn start(&mut self, start: impl FnOnce(&mut Dispatcher) -> Operation, context: &mut Context<'_>) {
         let waker = context.waker().clone();
         let has_buffered_commands = self.inner.step(|state| {
