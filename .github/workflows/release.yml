@@ -13,7 +13,7 @@ jobs:
     timeout-minutes: 120
     # The tests take their servers from Debian, and mount file systems.
     container:
-      image: rust:1.95-bookworm # the cargo-semver-checks of scripts/check-api.sh may not read the output of a newer rustdoc
+      image: rust:1.100-bookworm # the cargo-semver-checks of scripts/check-api.sh may not read the output of a newer rustdoc
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: ${{ github.event_name == 'schedule' && 240 || 120 }}
     # The tests take some of their servers from Debian, and mount file systems.
     container:
-      image: rust:1.95-bookworm # a newer clippy has new lints, which would fail an unchanged commit
+      image: rust:1.100-bookworm # the `rust-version` of Cargo.toml: a newer clippy has new lints, which would fail an unchanged commit
       options: --privileged --init
     env:
       THOROUGH: ${{ github.event_name == 'schedule' && 'yes' || '' }}
@@ -51,17 +51,6 @@ jobs:
         if: github.event_name == 'schedule'
       - run: make test-all PARTS="${{ matrix.parts }}"
 
-  oldest-rust:
-    name: oldest supported Rust
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
-      - run: scripts/setup.sh build
-      - run: cargo check --locked --workspace --all-targets --all-features
-
   macos:
     name: one lock on macOS
     runs-on: macos-15
@@ -69,6 +58,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
+      - run: rustup update stable
       - run: scripts/setup.sh build server
       - run: make build
       - name: Take and release a lock

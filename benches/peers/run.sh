@@ -51,7 +51,7 @@ build_bench() {
     # With the flags of the tests, cargo builds no library again.
     [[ -z ${SMOKE:-} ]] || flags=(--workspace --features "redislock-client/blocking,redislock-client/tls")
     program=$(cargo build "${flags[@]}" --bench "$2" --message-format json-render-diagnostics |
-        sed -n 's|.*"executable":"\([^"]*/deps/[^"]*\)".*|\1|p')
+        sed -n 's|.*"executable":"\([^"]*/build/[^"]*\)".*|\1|p')
     ln -sf "$program" "$PACKAGES/$2"
 }
 

@@ -9,7 +9,7 @@ use std::ffi::CStr;
 /// What happened to a key, in order. Nearly always there is one event.
 #[derive(Default)]
 pub(super) struct Events {
-    events: SmallVec<[Event; 8]>,
+    events: SmallVec<Event, 8>,
 }
 
 impl Events {

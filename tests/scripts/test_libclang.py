@@ -108,7 +108,7 @@ def test_the_configuration_of_cargo_can_lead_to_libclang(build: Build) -> None:
 
 
 def test_bindings_that_are_built_already_need_no_libclang(build: Build) -> None:
-    build.add_file("target/release/build/redislock-0123/out/redislock.rs")
+    build.add_file("target/release/build/redislock/0123/out/redislock.rs")
 
     assert_compiles(build.run())
 
@@ -187,5 +187,5 @@ def test_built_bindings_are_found_in_a_folder_with_a_space(build: Build) -> None
     (build.folder / "target").mkdir()
     assert_refuses(build.run(), "libclang-dev")
 
-    build.add_file("target copy/release/build/redislock-0123/out/redislock.rs")
+    build.add_file("target copy/release/build/redislock/0123/out/redislock.rs")
     assert_compiles(build.run())

@@ -31,9 +31,15 @@ pub fn module_path() -> PathBuf {
     .clone()
 }
 
+/// The folder with the libraries and programs of this test's profile, such as `target/debug`.
+pub fn profile_dir() -> &'static Path {
+    // This is target/PROFILE/build/PACKAGE/HASH/out. The test's own path would not do: a doctest runs in a temporary
+    // folder.
+    Path::new(env!("OUT_DIR")).ancestors().nth(4).expect("it lies in a target folder")
+}
+
 fn up_to_date_module() -> PathBuf {
-    // This is target/PROFILE/build/PACKAGE/out. The test's own path would not do: a doctest runs in a temporary folder.
-    let profile_dir = Path::new(env!("OUT_DIR")).ancestors().nth(3).expect("it lies in a target folder");
+    let profile_dir = profile_dir();
     let module = profile_dir.join("libredislock.so");
     if is_stale(&module) {
         build(profile_dir);

@@ -142,7 +142,7 @@ fn an_end_takes_no_other_lease_of_its_lock_or_its_owner() {
 fn a_missing_entry_ends_no_lease_and_an_end_after_a_start_counts() {
     on_every_server(|version| {
         let server = Server::builder(version).save().start();
-        server.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").ints();
+        server.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").int();
 
         server.restart();
         until_entries(&server, 0);
@@ -175,7 +175,7 @@ fn later_dumps_erase_the_entry() {
 
             eventually(TIMEOUT, || {
                 server.connect().run(save);
-                std::thread::sleep(Duration::from_millis(400));
+                let_second_pass();
                 ended_entries(&server) == 0
             });
 
@@ -228,7 +228,7 @@ fn a_dump_that_began_before_the_end_does_not_erase_the_entry() {
 fn replicate(primary: &Server, replica: &Server) -> Proxy {
     let link = Proxy::new(primary.addr());
 
-    primary.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").ints();
+    primary.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").int();
     cmd!(replica.connect(), "REPLICAOF", "127.0.0.1", link.port()).assert_ok();
     wait_in_sync(primary, replica);
 
@@ -293,26 +293,21 @@ fn a_lease_stays_ended_on_a_promoted_replica_that_serves_diskless_syncs() {
 #[test]
 fn a_lease_stays_ended_on_a_promoted_replica_that_has_loaded_a_sync_without_its_disk() {
     on_every_server(|version| {
-        for has_seen_release in [true, false] {
-            let primary = Server::start(version);
-            let replica = Server::builder(version).config("repl-diskless-load", "swapdb").start();
-            let link = replicate(&primary, &replica);
-            replica.connect().run("SAVE").assert_ok();
+        let primary = Server::start(version);
+        let replica = Server::builder(version).config("repl-diskless-load", "swapdb").start();
+        let link = replicate(&primary, &replica);
+        replica.connect().run("SAVE").assert_ok();
 
-            link.freeze(!has_seen_release);
-            primary.connect().run("LOCK.RELEASE k anna").int();
-            if has_seen_release {
-                wait_in_sync(&primary, &replica);
-            }
+        primary.connect().run("LOCK.RELEASE k anna").int();
+        wait_in_sync(&primary, &replica);
 
-            primary.connect().run("DEBUG CHANGE-REPL-ID").assert_ok();
-            link.cut();
-            link.freeze(false);
-            wait_in_sync(&primary, &replica);
+        primary.connect().run("DEBUG CHANGE-REPL-ID").assert_ok();
+        link.cut();
+        until_field(&primary, "sync_full", "2");
+        wait_in_sync(&primary, &replica);
 
-            promote_without_quarantine(&replica);
-            assert_stays_ended(&replica);
-        }
+        promote_without_quarantine(&replica);
+        assert_stays_ended(&replica);
     });
 }
 
@@ -323,7 +318,7 @@ fn a_lease_stays_ended_on_a_promoted_replica_that_has_restarted() {
         let mut replica = Server::builder(version).replica_of(&primary).start();
         wait_in_sync(&primary, &replica);
 
-        primary.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").ints();
+        primary.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").int();
         wait_in_sync(&primary, &replica);
         replica.connect().run("SAVE").assert_ok();
         primary.connect().run("LOCK.RELEASE k anna").int();

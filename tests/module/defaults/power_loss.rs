@@ -121,7 +121,7 @@ fn a_long_lease_and_its_release_outlast_a_power_loss() {
     on_every_server(|version| {
         let server = builder(version).start();
 
-        server.connect().run("LOCK.MACQUIRE 2 kept released anna 600000").ints();
+        server.connect().run("LOCK.MACQUIRE 2 kept released anna 600000").int();
         until_synced(&server, |file| kinds(file).len() == 2);
 
         server.connect().run("LOCK.RELEASE released anna").int();

@@ -137,7 +137,7 @@ fn an_unreadable_file_of_another_user_pauses_only_one_start() {
 fn the_entries_of_a_shutdown_are_void_if_another_module_has_written_the_data_since() {
     on_every_server(|version| {
         let server = Server::builder(version).save().start();
-        server.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").ints();
+        server.connect().run("LOCK.MACQUIRE 2 k kept anna 600000").int();
         server.terminate();
 
         let outdated = fs::read(server.lease_file()).unwrap();

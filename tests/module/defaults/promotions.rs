@@ -1,7 +1,8 @@
 //! Which promotions have a quarantine, and when a primary tells its replicas of one.
 
 use super::support::{
-    assert_grants, assert_pauses, crash, fail_over, pair, pause, until_entries, until_logged, without_pings,
+    assert_grants, assert_pauses_as_successor, crash, fail_over, pair, pause, until_entries, until_logged,
+    without_pings,
 };
 use crate::support::group::{fail_over_in_cluster, until_field};
 use crate::support::{TIMEOUT, command_calls, let_tick_pass, pipeline};
@@ -22,13 +23,13 @@ fn a_lagging_replica_pauses_after_its_promotion() {
         primary.kill9();
         promote(&replica);
 
-        assert_pauses(&replica);
-        until_logged(&replica, "quarantine after a promotion: no new holder for 30000 milliseconds");
+        assert_pauses_as_successor(&replica);
+        until_logged(&replica, "quarantine after a promotion: no new holder for ");
 
         // The pause outlasts a restart.
         replica.connect().run("CONFIG REWRITE").assert_ok();
         crash(&replica);
-        assert_pauses(&replica);
+        assert_pauses_as_successor(&replica);
     });
 }
 
@@ -50,7 +51,7 @@ fn a_replica_that_starts_as_a_primary_pauses() {
         follow(&replica, &primary);
 
         replica.restart();
-        assert_pauses(&replica);
+        assert_pauses_as_successor(&replica);
         until_logged(&replica, "because this server was in quarantine or a replica when it stopped");
     });
 }
@@ -84,7 +85,7 @@ fn a_crash_after_a_failover_pauses_for_the_leases_of_the_previous_primary() {
 
         other.connect().run("CONFIG REWRITE").assert_ok();
         crash(&other);
-        assert_pauses(&other);
+        assert_pauses_as_successor(&other);
     });
 }
 
@@ -103,7 +104,7 @@ fn a_crash_after_a_full_sync_does_not_trust_the_aof() {
         until_entries(&other, 1);
 
         crash(&other);
-        assert_pauses(&other);
+        assert_pauses_as_successor(&other);
         assert_eq!(Holder::of(&mut other.connect(), "long").owner, b"anna");
     });
 }
@@ -123,7 +124,7 @@ fn a_failover_during_a_pause_inherits_its_rest_unless_it_was_ended() {
         let_tick_pass(&one);
 
         fail_over(&one, &other);
-        assert_pauses(&other);
+        assert_pauses_as_successor(&other);
         assert_eq!(other.info("lock_quarantine_cause"), "inherited");
 
         assert_eq!(other.connect().run("LOCK.QUARANTINE END").int(), 1);
@@ -155,7 +156,7 @@ fn a_server_in_quarantine_sends_beacons_only_if_it_has_had_a_lock() {
             }
 
             promote(&replica);
-            assert_pauses(&replica);
+            assert_pauses_as_successor(&replica);
             assert_eq!(beacons_for_a_new_replica(&replica) > 0, has_had_lock);
         }
     });

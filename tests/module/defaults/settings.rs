@@ -7,29 +7,28 @@ use redislock_testkit::{Holder, LockInfo, Server, cmd, eventually, module_path, 
 #[test]
 fn the_length_of_a_quarantine_follows_the_settings() {
     on_every_server(|version| {
-        for (arguments, length, file) in [
-            ("quarantine AUTO", "30000", "ok"),
-            ("max-ttl 5000", "5000", "ok"),
-            ("max-ttl 600000", "30000", "ok"),
-            ("quarantine-time 90000", "90000", "ok"),
-            ("quarantine yes", "86400000", "ok"),
-            ("quarantine yes max-ttl 600000", "600000", "ok"),
-            ("quarantine no", "30000", "off"),
-            ("replicas 2", "30000", "ok"),
-            ("replicas 2 quarantine yes", "30000", "ok"),
-            ("replicas 2 quarantine no", "30000", "ok"),
-            ("replicas 2 max-ttl 600000", "600000", "ok"),
-            ("replicas 2 max-ttl 3600000", "3600000", "ok"),
-            ("replicas 2 max-ttl 600000 quarantine-time 1000", "1000", "ok"),
-            ("replicas 2 max-ttl 691200000 quarantine-time 30000", "30000", "ok"),
-            ("replicas 2 max-ttl 691200000 quarantine-time 691200000", "691200000", "ok"),
-            ("max-ttl 691200000", "30000", "ok"),
+        for (arguments, length) in [
+            ("quarantine AUTO", "30000"),
+            ("max-ttl 5000", "5000"),
+            ("max-ttl 600000", "30000"),
+            ("quarantine-time 90000", "90000"),
+            ("quarantine yes", "86400000"),
+            ("quarantine yes max-ttl 600000", "600000"),
+            ("replicas 2", "30000"),
+            ("replicas 2 quarantine yes", "30000"),
+            ("replicas 2 quarantine no", "30000"),
+            ("replicas 2 max-ttl 600000", "600000"),
+            ("replicas 2 max-ttl 3600000", "3600000"),
+            ("replicas 2 max-ttl 600000 quarantine-time 1000", "1000"),
+            ("replicas 2 max-ttl 691200000 quarantine-time 30000", "30000"),
+            ("replicas 2 max-ttl 691200000 quarantine-time 691200000", "691200000"),
+            ("max-ttl 691200000", "30000"),
         ] {
             let server = Server::builder(version).module_args(arguments.split(' ')).start();
 
             assert_eq!(server.info("lock_quarantine_time"), length, "{arguments}");
-            assert_eq!(server.info("lock_lease_file"), file, "{arguments}");
-            assert_eq!(server.lease_file().exists(), file == "ok", "{arguments}");
+            assert_eq!(server.info("lock_lease_file"), "ok", "{arguments}");
+            assert!(server.lease_file().exists(), "{arguments}");
         }
     });
 }

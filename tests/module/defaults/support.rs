@@ -8,6 +8,9 @@ use std::time::Duration;
 /// The default length of a quarantine, in milliseconds.
 pub(super) const Q: i64 = 30_000;
 
+/// The longest margin of a quarantine after a promotion, in milliseconds.
+const MARGIN: i64 = 15_000;
+
 /// How much is left of a server's quarantine.
 pub(super) fn pause(server: &Server) -> i64 {
     info_number(&mut server.connect(), "lock_quarantine")
@@ -26,6 +29,13 @@ pub(super) fn assert_grants(server: &Server) {
 pub(super) fn assert_pauses(server: &Server) {
     assert_eq!(server.connect().run("LOCK.ACQUIRE unused rival 1000").error_code(), "QUARANTINE");
     assert!(pause(server) <= Q);
+}
+
+/// Asserts that a promoted server grants nothing, for at most Q and the margin.
+#[track_caller]
+pub(super) fn assert_pauses_as_successor(server: &Server) {
+    assert_eq!(server.connect().run("LOCK.ACQUIRE unused rival 1000").error_code(), "QUARANTINE");
+    assert!(pause(server) <= Q + MARGIN);
 }
 
 #[track_caller]

@@ -2,7 +2,6 @@
 
 use super::support::{quarantine_end, quarantine_length, replicated, until_primary_is_silent};
 use crate::support::group::{point, until_field};
-use crate::support::syncs::delay_full_syncs;
 use crate::support::{TIMEOUT, let_tick_pass};
 use redislock_testkit::{Server, eventually, follow, on_every_server, promote, wait_in_sync};
 use std::time::Duration;
@@ -61,14 +60,14 @@ fn there_is_no_margin_after_a_crash_or_a_shutdown() {
 }
 
 #[test]
-fn a_primary_that_owes_its_replica_a_full_sync_counts_as_alive() {
+fn a_primary_that_sends_a_full_sync_counts_as_alive() {
     on_every_server(|version| {
         let (_first, [replica]) = replicated(&Server::builder(version));
-        let second = Server::start(version);
-        delay_full_syncs(&second);
+        let second = Server::builder(version).config("rdb-key-save-delay", 600_000_000).start();
+        second.connect().run("MSET a 1 b 2").assert_ok();
 
         point(&replica, &second);
-        until_field(&second, "connected_slaves", "1");
+        until_field(&replica, "master_sync_in_progress", "1");
         let_tick_pass(&replica);
 
         promote(&replica);

@@ -126,6 +126,9 @@ fn a_stop_ends_when_a_replica_begins_a_full_sync_but_not_when_a_tool_does() {
 
         delay_full_syncs(&primary);
         replicas[0].kill9();
+
+        // With its dump, the replica would resume the stream.
+        std::fs::remove_file(replicas[0].dir().join("dump.rdb")).unwrap();
         replicas[0].restart();
 
         until_granting(&primary);

@@ -35,7 +35,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         // Opening one key can hand off another one of them, so all are opened before any is checked.
-        let mut opened = SmallVec::<[KeyId; 1]>::new();
+        let mut opened = SmallVec::<KeyId, 1>::new();
         for name in names {
             opened.push(self.hand_off_and_open(*name));
         }

@@ -138,7 +138,7 @@ impl Arbiter {
     /// Marks those queues of a waiter that the clean-up is going to mark. Returns the units of work that this took.
     fn mark_ahead_of_clean_up(&mut self, id: WaiterId) -> usize {
         let Some(waiter) = self.queues.get(id) else { return 0 };
-        let queues: SmallVec<[QueueId; 1]> = waiter.queues().into();
+        let queues: SmallVec<QueueId, 1> = waiter.queues().into();
         let mut work_done = 0;
 
         for queue in queues {

@@ -19,12 +19,12 @@ use smallvec::SmallVec;
 /// An owner that waits, together with the owners that it names with HOLDING.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Task {
-    pub(super) waits: SmallVec<[usize; 1]>,
+    pub(super) waits: SmallVec<usize, 1>,
     /// How many of its waits are neither granted nor cancelled.
     pub(super) pending: usize,
     /// The request number of one of its waits. A higher number is younger.
     age: u64,
-    leases: SmallVec<[Lease; 1]>,
+    leases: SmallVec<Lease, 1>,
 }
 
 /// One waiting request.
@@ -34,7 +34,7 @@ pub(super) struct Wait {
     pub(super) task: usize,
     /// How many permits it takes, and how many it allows in all.
     pub(super) limit: Limit,
-    pub(super) positions: SmallVec<[Position; 1]>,
+    pub(super) positions: SmallVec<Position, 1>,
     /// How many of its keys could not be granted to it yet.
     missing_keys: usize,
     pub(super) is_pending: bool,
@@ -51,7 +51,7 @@ pub(super) struct Position {
 #[derive(Clone, Debug)]
 pub(super) struct Key {
     pub(super) queue: QueueId,
-    pub(super) waits: SmallVec<[usize; 2]>,
+    pub(super) waits: SmallVec<usize, 2>,
     /// The index in `waits` of the first pending wait.
     pub(super) head: usize,
     /// Whether the holders admit that wait, so that it only waits for other keys.

@@ -4,7 +4,7 @@
 
 use super::format::{Entry, Kind};
 use super::frames::units_for;
-use super::snapshots::Dumped;
+use super::snapshots::{Dumped, LastSnapshot};
 use super::space::Space;
 use super::writes::{Extent, Writes};
 use crate::key::Db;
@@ -226,8 +226,8 @@ impl<S: BuildHasher> Entries<S> {
     }
 
     /// A snapshot begins. Erases the entries of the ended leases that no dump can contain any more.
-    pub(super) fn forget_ended(&mut self, is_last_saved: bool, writes: &mut Writes) {
-        self.ended.retain(|_, ended| match ended.dumped.after_next(is_last_saved) {
+    pub(super) fn forget_ended(&mut self, last: LastSnapshot, writes: &mut Writes) {
+        self.ended.retain(|_, ended| match ended.dumped.after_next(last) {
             Some(dumped) => {
                 ended.dumped = dumped;
                 true
@@ -250,17 +250,20 @@ impl<S: BuildHasher> Entries<S> {
 
     /// Erases the entries of the old data, or after a failure those of the new data.
     pub(super) fn end_full_sync(&mut self, has_succeeded: bool, writes: &mut Writes) {
-        if has_succeeded {
-            for ended in core::mem::take(&mut self.ended).into_values() {
-                self.space.release(ended.extent, writes);
-                writes.needs_sync = true;
-            }
-        } else {
+        if !has_succeeded {
             core::mem::swap(&mut self.running, &mut self.superseded);
             self.shortest_span = 0;
         }
 
         self.release_superseded(writes);
+    }
+
+    /// Erases the entries of ended leases, since the dump that may contain them is replaced.
+    pub(super) fn erase_ended(&mut self, writes: &mut Writes) {
+        for ended in core::mem::take(&mut self.ended).into_values() {
+            self.space.release(ended.extent, writes);
+            writes.needs_sync = true;
+        }
     }
 
     fn release_superseded(&mut self, writes: &mut Writes) {

@@ -12,6 +12,17 @@ pub(super) struct Snapshots {
     last: Snapshot,
 }
 
+/// Whether the last snapshot has become the dump.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastSnapshot {
+    /// It has replaced the previous dump.
+    Saved,
+    /// It has failed, or was written elsewhere.
+    NotSaved,
+    /// Either may be true.
+    Unknown,
+}
+
 /// Which of the two snapshots contain a lease that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dumped {
@@ -30,9 +41,9 @@ impl Snapshots {
         self.last
     }
 
-    /// Another snapshot begins. `is_last_saved` says whether the one before has become the dump.
-    pub(super) fn begin(&mut self, snapshot: Snapshot, is_last_saved: bool) {
-        if is_last_saved {
+    /// Another snapshot begins.
+    pub(super) fn begin(&mut self, snapshot: Snapshot, last: LastSnapshot) {
+        if last != LastSnapshot::NotSaved {
             self.saved = self.last;
         }
         self.last = snapshot;
@@ -51,8 +62,12 @@ impl Dumped {
     pub(super) const IN_BOTH: Self = Self { in_saved: true, in_last: true };
 
     /// The same after [`Snapshots::begin`]; `None` if no dump can contain the lease any more.
-    pub(super) fn after_next(self, is_last_saved: bool) -> Option<Self> {
-        let in_saved = if is_last_saved { self.in_last } else { self.in_saved };
+    pub(super) fn after_next(self, last: LastSnapshot) -> Option<Self> {
+        let in_saved = match last {
+            LastSnapshot::Saved => self.in_last,
+            LastSnapshot::NotSaved => self.in_saved,
+            LastSnapshot::Unknown => self.in_last || self.in_saved,
+        };
 
         in_saved.then_some(Self { in_saved, in_last: false })
     }

@@ -34,7 +34,7 @@ pub struct Waiter {
     pub(super) check_at: Millis,
     pub(super) is_upgrade: bool,
     /// The queue of each key, in the order of the request.
-    pub(super) queues: SmallVec<[QueueId; 1]>,
+    pub(super) queues: SmallVec<QueueId, 1>,
     /// The index in `queues` of the key that was not available at the last attempt.
     pub(super) blocked_at: usize,
     /// The owners that the request names with HOLDING.

@@ -1,7 +1,6 @@
 //! The coordinator, the Rust client and the CLI on the same key.
 
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use redislock_client::Locker;
@@ -15,9 +14,7 @@ const BUSY: i32 = 75;
 
 /// Runs a job that prints its token, and holds the lock until its input is closed.
 pub(crate) fn exec(servers: &[Server], options: &[&str]) -> Command {
-    // This test is target/PROFILE/deps/NAME.
-    let test = std::env::current_exe().unwrap();
-    let program = test.parent().and_then(Path::parent).unwrap().join("redislock");
+    let program = redislock_testkit::profile_dir().join("redislock");
     assert!(program.exists(), "{} is missing: run `make debug`", program.display());
 
     let mut command = Command::new(program);

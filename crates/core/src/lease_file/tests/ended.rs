@@ -4,7 +4,7 @@ use super::{
     Disk, File, KEY, LONG, NOW, OFFSET, Q, grant, held_by_anna, lease, recovered, restarted, saved, started,
 };
 use crate::fence::Fence;
-use crate::lease_file::{Data, Saved, UNIT};
+use crate::lease_file::{Data, LastSnapshot, Saved, UNIT};
 use crate::lock::{Change, Lease};
 
 fn token(number: u64) -> Fence {
@@ -23,7 +23,7 @@ fn released_after_snapshot(ttl: u64) -> (File, Disk) {
     let (mut file, disk) = started();
 
     grant(&mut file, KEY, ttl);
-    file.snapshot_began(token(7), true, NOW);
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
     release(&mut file, lease(7, NOW, ttl));
     (file, disk)
 }
@@ -48,7 +48,7 @@ fn neither_a_short_nor_a_long_lease_returns_but_a_later_one_of_its_owner_stays()
 #[test]
 fn a_lease_that_began_after_the_last_snapshot_costs_no_entry() {
     let (mut file, mut disk) = started();
-    file.snapshot_began(token(6), true, NOW);
+    file.snapshot_began(token(6), LastSnapshot::Saved, NOW);
 
     grant(&mut file, KEY, Q);
     release(&mut file, lease(7, NOW, Q));
@@ -61,10 +61,10 @@ fn a_lease_that_began_after_the_last_snapshot_costs_no_entry() {
 fn the_entry_stays_until_the_second_snapshot_after_the_end() {
     let (mut file, mut disk) = released_after_snapshot(LONG);
 
-    file.snapshot_began(token(7), true, NOW);
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
     assert!(!returns(&mut file, &mut disk, 7));
 
-    file.snapshot_began(token(7), true, NOW);
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
     disk.write(&mut file);
     assert!(!restarted(&disk, 0).has_unrecovered());
 }
@@ -72,20 +72,45 @@ fn the_entry_stays_until_the_second_snapshot_after_the_end() {
 #[test]
 fn a_fork_that_writes_no_dump_does_not_count() {
     let (mut file, mut disk) = released_after_snapshot(LONG);
-    file.snapshot_began(token(7), true, NOW);
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
 
     for _ in 0..5 {
-        file.snapshot_began(token(7), false, NOW);
+        file.snapshot_began(token(7), LastSnapshot::NotSaved, NOW);
     }
 
     assert!(!returns(&mut file, &mut disk, 7));
+}
+
+#[test]
+fn a_snapshot_that_may_have_been_saved_counts_beside_the_one_before() {
+    for first in [LastSnapshot::Unknown, LastSnapshot::Saved] {
+        let (mut file, mut disk) = released_after_snapshot(LONG);
+
+        file.snapshot_began(token(7), first, NOW);
+        file.snapshot_began(token(7), LastSnapshot::Unknown, NOW);
+
+        assert!(!returns(&mut file, &mut disk, 7), "{first:?}");
+    }
+}
+
+#[test]
+fn a_full_sync_erases_the_entry_only_with_the_dump() {
+    for has_replaced_dump in [false, true] {
+        let (mut file, mut disk) = released_after_snapshot(LONG);
+
+        file.full_sync_began();
+        file.full_sync_succeeded(token(7), has_replaced_dump, NOW);
+        disk.write(&mut file);
+
+        assert_eq!(restarted(&disk, 0).has_unrecovered(), !has_replaced_dump);
+    }
 }
 
 /// Each record that reaches a replica late moves the lease's beginning forward there.
 #[test]
 fn a_lease_that_seems_younger_than_the_snapshot_is_known_by_its_token() {
     let (mut file, mut disk) = started();
-    file.snapshot_began(token(7), true, NOW);
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
 
     release(&mut file, lease(7, NOW.plus(5), Q));
 
@@ -95,7 +120,7 @@ fn a_lease_that_seems_younger_than_the_snapshot_is_known_by_its_token() {
 #[test]
 fn an_upgraded_lease_is_known_by_its_beginning() {
     let (mut file, mut disk) = started();
-    file.snapshot_began(token(7), true, NOW.plus(1));
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW.plus(1));
 
     release(&mut file, lease(9, NOW, Q));
 
