@@ -4,13 +4,15 @@
 //! `exec` would take another lock than the one that `list` has shown. Other names get escapes, so that they can't send
 //! commands to a terminal, or split a line.
 
+use unicode_width::UnicodeWidthChar;
+
 /// In JSON, this begins a name that has escapes. Without it, a line break could not be told from a backslash and an `n`.
 const MARK: char = char::REPLACEMENT_CHARACTER;
 
 /// A name for people. Invisible characters get escapes, too.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
-        Ok(text) if is_visible(text) => text.to_owned(),
+        Ok(text) if label(text) == text => text.to_owned(),
         _ => escape(bytes),
     }
 }
@@ -33,10 +35,38 @@ pub(crate) fn exact_name(text: &str) -> Vec<u8> {
     from_json_name(text).unwrap_or_else(|| text.into())
 }
 
-fn is_visible(text: &str) -> bool {
-    let without_punctuation = text.replace(['\\', '\'', '"'], "_");
+/// A text that nobody passes back, such as a label. Only invisible characters get escapes.
+pub(crate) fn label(text: &str) -> String {
+    let mut shown = String::new();
 
-    without_punctuation.escape_debug().eq(without_punctuation.chars())
+    for (position, character) in text.char_indices() {
+        if matches!(character, '\\' | '\'' | '"') || (position > 0 && is_combining(character)) {
+            shown.push(character);
+        } else {
+            shown.extend(character.escape_debug());
+        }
+    }
+
+    shown
+}
+
+/// Whether this is drawn onto the character before it, like an accent or a Thai vowel. `escape_debug` escapes those, too.
+fn is_combining(character: char) -> bool {
+    let is_invisible = matches!(
+        character,
+        '\u{ad}'
+            | '\u{34f}'
+            | '\u{61c}'
+            | '\u{180b}'..='\u{180f}'
+            | '\u{200b}'..='\u{206f}'
+            | '\u{3164}'
+            | '\u{feff}'..='\u{fffb}'
+            | '\u{1bca0}'..='\u{1bca3}'
+            | '\u{1d173}'..='\u{1d17a}'
+            | '\u{e0000}'..
+    );
+
+    character.width() == Some(0) && !character.is_control() && !is_invisible
 }
 
 fn escape(bytes: &[u8]) -> String {
@@ -105,8 +135,18 @@ mod tests {
 
     #[test]
     fn printable_text_is_never_escaped() {
-        for name in [r"App\Jobs\Import", r"jobs\nightly", "O'Brien", "\"a b\"", "订单", "งานที่", "\u{fffd}a"]
-        {
+        for name in [
+            r"App\Jobs\Import",
+            r"jobs\nightly",
+            "O'Brien",
+            "\"a b\"",
+            "订单",
+            "งานที่",
+            "हिंदी",
+            "e\u{301}",
+            "❤\u{fe0f}",
+            "\u{fffd}a",
+        ] {
             assert_eq!([escaped(name.as_bytes()), json_name(name.as_bytes())], [name, name]);
         }
     }

@@ -4,25 +4,11 @@ use std::time::Duration;
 
 use redislock_client::Owner;
 
-pub(crate) use crate::escapes::escaped;
+pub(crate) use crate::escapes::{escaped, label};
 
 /// An escaped owner. For another library's lock, the module reports an empty one.
 pub(crate) fn owner(owner: &[u8]) -> String {
     if owner.is_empty() { "somebody unknown".to_owned() } else { escaped(owner) }
-}
-
-/// Like [`escaped`], but it never escapes quotes and backslashes, since nobody passes a label back.
-pub(crate) fn label(label: &str) -> String {
-    const NOT_ESCAPED: [char; 3] = ['\\', '\'', '"'];
-    let mut shown = String::new();
-
-    for part in label.split_inclusive(NOT_ESCAPED) {
-        let text = part.trim_end_matches(NOT_ESCAPED);
-        shown.extend(text.escape_debug());
-        shown.push_str(&part[text.len()..]);
-    }
-
-    shown
 }
 
 /// A generated owner without the label at its end. Any other owner stays whole.

@@ -1,8 +1,8 @@
 //! LOCK.LOG: recent incidents, such as expired leases and deadlocks, and their counters in INFO.
 
 use super::{client_list_entry, connect_with_name};
-use crate::support::{TIMEOUT, expire_early, send_at_once};
-use redislock_testkit::{Client, Reply, Server, cmd, eventually, on_every_server, until_waiting};
+use crate::support::{TIMEOUT, send_at_once};
+use redislock_testkit::{Client, Clock, Reply, Server, cmd, eventually, on_every_server, until_waiting};
 
 /// The entries of LOCK.LOG for this event, newest first.
 fn log_entries(client: &mut Client, event: &str) -> Vec<Reply> {
@@ -227,7 +227,9 @@ fn an_overwritten_lock_is_logged() {
 #[test]
 fn the_log_merges_repeated_incidents_and_keeps_the_newest_until_reset() {
     on_every_server(|version| {
-        let server = Server::builder(version).module_args(["log-wait", "50", "log-max-len", "3"]).start();
+        let clock = Clock::new();
+        let settings = ["log-wait", "50", "log-max-len", "3"];
+        let server = Server::builder(version).clock(&clock).module_args(settings).start();
         let mut client = server.connect();
         let mut waiter = server.connect();
         assert!(client.run("LOCK.ACQUIRE k A 3000000").int() > 0);
@@ -242,8 +244,11 @@ fn the_log_merges_repeated_incidents_and_keeps_the_newest_until_reset() {
         assert_eq!(waits[0].field("granted").int(), 0);
 
         // Repeats must be merged even if another incident lies between them.
-        expire_early(&mut client, version, "k");
-        eventually(TIMEOUT, || server.info("lock_restored") == "1");
+        eventually(TIMEOUT, || {
+            clock.step(3_000_000);
+            client.run("EXISTS k");
+            server.info("lock_restored") != "0"
+        });
         assert_eq!(log_entries(&mut client, "restored")[0].field("how").text(), "expired");
 
         for _ in 0..5 {

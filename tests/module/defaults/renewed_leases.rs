@@ -103,7 +103,7 @@ fn a_renewed_lease_that_has_ended_does_not_return() {
         let mut client = server.connect();
         let keys = ["released", "broken", "deleted", "overwritten", "expired"];
 
-        client.run(&format!("LOCK.MACQUIRE 5 {} anna 30000", keys.join(" "))).ints();
+        client.run(&format!("LOCK.MACQUIRE 5 {} anna 30000", keys.join(" "))).int();
         let_leases_age();
         pipeline(&mut client, &[format!("LOCK.MRENEW 5 {} anna 30000", keys.join(" "))]);
         until_entries(&server, keys.len());

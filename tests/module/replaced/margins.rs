@@ -1,6 +1,8 @@
 //! A successor's quarantine is longer by the time for which its old primary may go on granting.
 
-use super::support::{quarantine_end, quarantine_length, replicated, until_primary_is_silent};
+use super::support::{
+    let_survey_pass, quarantine_end, quarantine_length, replicated, until_primary_is_silent,
+};
 use crate::support::group::{point, until_field};
 use crate::support::{TIMEOUT, let_tick_pass};
 use redislock_testkit::{Server, eventually, follow, on_every_server, promote, wait_in_sync};
@@ -68,7 +70,7 @@ fn a_primary_that_sends_a_full_sync_counts_as_alive() {
 
         point(&replica, &second);
         until_field(&replica, "master_sync_in_progress", "1");
-        let_tick_pass(&replica);
+        let_survey_pass(&replica);
 
         promote(&replica);
         assert_eq!(quarantine_length(&replica), 45_000);

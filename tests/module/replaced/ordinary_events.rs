@@ -105,16 +105,17 @@ fn machines_that_return_with_new_addresses_one_after_another_cause_no_pause() {
         let group = three_machines(version);
         let primary = &group.servers[0];
 
+        let mut replacements = Vec::new();
+
         assert_no_pause(primary, || {
-            let replacements = [1, 2].map(|machine| {
+            for machine in [1, 2] {
                 freeze_machine(&group, machine);
 
                 let replica = Server::builder(version).config("replicaof", group.host_and_port(0));
                 let replica = group.network.start(machine + 2, replica);
                 wait_in_sync(primary, &replica);
-
-                replica
-            });
+                replacements.push(replica);
+            }
 
             sleep(SILENCE);
             replacements.iter().for_each(|replica| wait_in_sync(primary, replica));

@@ -225,6 +225,13 @@ impl<S: BuildHasher> Entries<S> {
         self.ended.insert(id, ended);
     }
 
+    /// A snapshot begins that may contain any of the ended leases.
+    pub(super) fn keep_ended(&mut self) {
+        for ended in self.ended.values_mut() {
+            ended.dumped = Dumped::IN_BOTH;
+        }
+    }
+
     /// A snapshot begins. Erases the entries of the ended leases that no dump can contain any more.
     pub(super) fn forget_ended(&mut self, last: LastSnapshot, writes: &mut Writes) {
         self.ended.retain(|_, ended| match ended.dumped.after_next(last) {

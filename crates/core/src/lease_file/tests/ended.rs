@@ -143,6 +143,20 @@ fn the_entry_outlasts_idle_ticks_a_shutdown_without_saving_and_a_start() {
 }
 
 #[test]
+fn snapshots_before_the_recovery_do_not_count() {
+    let (mut file, mut disk) = released_after_snapshot(LONG);
+    disk.write(&mut file);
+
+    let mut second = restarted(&disk, 0);
+    second.loaded(Data::Dump, token(7), NOW);
+    for _ in 0..3 {
+        second.snapshot_began(token(7), LastSnapshot::Saved, NOW);
+    }
+
+    assert!(!returns(&mut second, &mut disk, 7));
+}
+
+#[test]
 fn a_missing_entry_ends_no_lease_after_a_clean_restart() {
     let (mut file, mut disk) = started();
     grant(&mut file, KEY, LONG);
