@@ -52,7 +52,7 @@ worlds! {
     default_settings_on_one_server 19
     default_settings_with_long_leases 20
     default_settings_with_renewed_leases 21
-    default_settings_under_sentinel 22
+    default_settings_under_sentinel 101
     failover 4
     promotion 5
     cluster 6

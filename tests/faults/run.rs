@@ -77,9 +77,6 @@ pub(crate) fn check(world: &World, seed: u64, length: Duration) {
     let plan = plan::draw(seed, world.kinds, length);
     if let Err(report) = run(world, seed, length, &plan) {
         println!("{}, seed {seed}: BROKEN\n{report}", world.name);
-        if std::env::var("DBG").is_ok() {
-            return;
-        } // DBG
         let plan = shrink(world, seed, length, plan);
         let faults: Vec<_> = plan.iter().map(|fault| format!("  {fault}\n")).collect();
         panic!(
@@ -114,23 +111,6 @@ fn run(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> Result<(),
         }
     }
 
-    if std::env::var("DBG").is_ok() {
-        for (at, n) in &history.faults {
-            if !["Cut", "Slow", "Half", "Dump"].iter().any(|k| n.starts_with(k)) {
-                println!("   DBG {at:.1?} {n}");
-            }
-        }
-        for v in violations.iter().take(12) {
-            println!("   DBGV {:.1?} {} {}", v.at, v.key, v.what);
-        }
-        if let Some(v) = violations.first() {
-            std::fs::write(
-                format!("/tmp/faults-hist-{name}-{seed}.txt"),
-                history.excerpt(&v.key, Duration::ZERO, Duration::MAX),
-            )
-            .unwrap();
-        }
-    } // DBG
     let reports: Vec<_> = violations.iter().take(2).map(|violation| violation.report(&history)).collect();
     if reports.is_empty() {
         return Ok(());

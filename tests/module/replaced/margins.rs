@@ -77,6 +77,51 @@ fn a_primary_that_sends_a_full_sync_counts_as_alive() {
     });
 }
 
+/// The old primary does not learn of the renewal, and grants the lock when the lease ends there.
+#[test]
+fn a_successor_prolongs_no_lease_that_ends_within_the_margin() {
+    on_every_server(|version| {
+        let (old, [successor]) = replicated(&Server::builder(version));
+        old.connect().run("LOCK.ACQUIRE usual anna 30000").int();
+        let token = old.connect().run("LOCK.ACQUIRE brief anna 14000").int();
+        wait_in_sync(&old, &successor);
+
+        promote(&successor);
+        let mut anna = successor.connect();
+
+        for request in [
+            "LOCK.RENEW brief anna 30000",
+            &format!("LOCK.RENEW brief anna 30000 RECLAIM {token}"),
+            "LOCK.MRENEW 2 usual brief anna 30000",
+            "LOCK.REENTER brief anna 30000 HOLD 2",
+            "LOCK.REENTER brief anna 30000 HOLD 2 WAIT 1000",
+        ] {
+            assert_eq!(anna.run(request).error_code(), "QUARANTINE", "{request}");
+        }
+
+        anna.run("LOCK.RENEW usual anna 30000").int();
+        anna.run("LOCK.REENTER usual anna 30000 HOLD 2").ints();
+
+        anna.run("LOCK.QUARANTINE END").int();
+        assert_eq!(anna.run("LOCK.RENEW brief anna 30000").int(), token);
+    });
+}
+
+#[test]
+fn a_successor_prolongs_a_brief_lease_after_a_crash() {
+    on_every_server(|version| {
+        let (old, [successor]) = replicated(&Server::builder(version));
+        old.connect().run("LOCK.ACQUIRE brief anna 14000").int();
+        wait_in_sync(&old, &successor);
+
+        old.kill9();
+        until_field(&successor, "master_link_status", "down");
+        promote(&successor);
+
+        successor.connect().run("LOCK.RENEW brief anna 14000").int();
+    });
+}
+
 #[test]
 fn quarantine_no_has_no_margin() {
     on_every_server(|version| {
