@@ -11,6 +11,14 @@ fn start(version: Version) -> Server {
     Server::builder(version).module_args(settings).aof(Fsync::Always).start()
 }
 
+/// Redis 6.2 reports no load of an empty AOF, so that looks like a deleted one.
+fn start_with_data(version: Version) -> Server {
+    let server = start(version);
+
+    server.connect().run("SET customer 1").assert_ok();
+    server
+}
+
 #[test]
 fn a_quarantine_and_its_end_leave_the_aof_empty() {
     on_every_server(|version| {
@@ -50,7 +58,7 @@ fn a_synced_aof_spares_the_quarantine_only_with_the_lease_file() {
 #[test]
 fn a_shutdown_without_locks_keeps_the_file_so_that_the_next_start_has_no_quarantine() {
     on_every_server(|version| {
-        let server = start(version);
+        let server = start_with_data(version);
         skip_quarantine(&server);
 
         for _ in 0..2 {
@@ -66,7 +74,7 @@ fn a_shutdown_without_locks_keeps_the_file_so_that_the_next_start_has_no_quarant
 #[test]
 fn a_quarantine_that_runs_outlasts_a_shutdown_and_a_crash() {
     on_every_server(|version| {
-        let server = start(version);
+        let server = start_with_data(version);
         let_tick_pass(&server);
         let left = pause(&server);
 

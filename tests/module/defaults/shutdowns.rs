@@ -50,6 +50,9 @@ fn start_cluster(version: Version) -> (Cluster, Server) {
     let cluster = Cluster::start_with(version, 3, settings);
     let replica = cluster.add_replica(0, settings);
 
+    // The primary ignores the id of a replica that it did not know yet at the handshake.
+    cluster.node(0).connect().run("CLIENT KILL TYPE replica").int();
+
     cluster.node(0).connect().run("LOCK.ACQUIRE b anna 30000").int();
     wait_in_sync(cluster.node(0), &replica);
     eventually(TIMEOUT, || cluster.node(0).info("slave0").contains("state=online"));

@@ -60,6 +60,31 @@ fn a_restarted_primary_is_stopped_until_a_replica_is_back_and_its_holder_keeps_t
     });
 }
 
+/// That replica can return while the primary is down, and Sentinel can promote it.
+#[test]
+fn a_replica_that_has_just_left_counts_and_no_short_lease_is_recovered() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start_with(vec![Server::builder(version); 2], 1, NEVER);
+        let primary = &group.servers[0];
+        until_field(primary, "pubsub_channels", "1");
+        let_survey_pass(primary);
+        primary.connect().run("LOCK.ACQUIRE k anna 30000").int();
+
+        group.servers[1].kill9();
+        until_field(primary, "connected_slaves", "0");
+        let_survey_pass(primary);
+        let_survey_pass(primary);
+
+        primary.connect().run("LOCK.RENEW k anna 30000").int();
+        let_survey_pass(primary);
+        primary.kill9();
+        primary.restart();
+
+        assert_eq!(primary.info("lock_stopped"), "1");
+        primary.connect().run("LOCK.INFO k").assert_nil();
+    });
+}
+
 /// A server in a crash loop sees neither its replicas nor its Sentinels.
 #[test]
 fn a_stop_outlasts_further_restarts_unless_an_administrator_has_ended_it() {

@@ -3,7 +3,7 @@
 
 use super::support::{
     NEVER, PROBATION, SILENCE, STALL, assert_no_pause, assert_outlasts, assert_stays_stopped, freeze_machine,
-    is_demoted, is_stop, last_grant, quarantine_length, until_granting, until_stopped,
+    is_demoted, is_stop, last_grant, let_survey_pass, quarantine_length, until_granting, until_stopped,
 };
 use crate::support::TIMEOUT;
 use crate::support::group::until_field;
@@ -52,6 +52,39 @@ fn a_frozen_primary_that_wakes_after_a_failover_grants_nothing() {
         let reply = anna.read();
         assert!(is_stop(&reply), "{reply:?}");
         assert_eq!(last_grant(old, is_demoted), None);
+    });
+}
+
+/// A Sentinel's pings wait behind its PUBLISH, which is a write.
+#[test]
+fn a_primary_that_was_replaced_during_a_pause_of_writes_grants_nothing() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), DOWN_AFTER);
+        let old = &group.servers[0];
+        let mut anna = old.connect();
+        until_field(old, "pubsub_channels", "1");
+        let_survey_pass(old);
+
+        anna.run("CLIENT PAUSE 600000 WRITE").assert_ok();
+        sleep(STALL);
+        let successor = &group.servers[group.wait_for_successor(0, 1)];
+        until_field(successor, "connected_slaves", "1");
+
+        anna.run("CLIENT UNPAUSE").assert_ok();
+        assert_eq!(last_grant(old, is_demoted), None);
+    });
+}
+
+#[test]
+fn a_primary_that_was_not_replaced_grants_again_after_a_pause_of_writes() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), NEVER);
+        let primary = &group.servers[0];
+        until_field(primary, "pubsub_channels", "1");
+        let_survey_pass(primary);
+
+        primary.connect().run("CLIENT PAUSE 6000 WRITE").assert_ok();
+        until_granting(primary);
     });
 }
 

@@ -211,3 +211,15 @@ fn replicas_are_candidates_only_while_sentinel_watches_and_a_while_longer() {
     primary.run(15, &[HEARD], "", "");
     assert_eq!(primary.contact.candidates(), 0);
 }
+
+#[test]
+fn a_replica_that_has_left_is_a_candidate_for_five_minutes() {
+    let mut primary = Primary::new();
+    primary.run(1, &[HEARD, HEARD], "a", "a");
+
+    assert!(!primary.run(299, &[], "a", "a"));
+    assert_eq!(primary.contact.candidates(), 1);
+
+    primary.run(1, &[], "a", "a");
+    assert_eq!(primary.contact.candidates(), 0);
+}
