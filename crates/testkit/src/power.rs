@@ -19,15 +19,16 @@ pub(crate) fn record(dir: &Path) -> PathBuf {
 /// Truncates a server's append-only files to their last synced length.
 pub(crate) fn cut_append_only_files(dir: &Path) -> io::Result<()> {
     let lengths = fs::read(record(dir).join("lengths"))?;
-    let numbers: Vec<_> =
-        lengths.chunks_exact(8).map(|bytes| u64::from_ne_bytes(bytes.try_into().expect("8"))).collect();
+    let (words, _) = lengths.as_chunks();
+    let numbers: Vec<_> = words.iter().copied().map(u64::from_ne_bytes).collect();
+    let (entries, _) = numbers.as_chunks();
 
     for path in append_only_files(dir)? {
         let file = path.metadata()?;
-        let mut entries = numbers.chunks_exact(2).filter(|entry| entry[0] == file.ino());
+        let last_sync = entries.iter().rfind(|[inode, _]| *inode == file.ino());
 
         // A file that was never synced loses all its contents.
-        let synced = entries.next_back().map_or(0, |entry| entry[1]);
+        let synced = last_sync.map_or(0, |[_, length]| *length);
         if synced < file.len() {
             File::options().write(true).open(&path)?.set_len(synced)?;
         }

@@ -26,7 +26,7 @@ pub(super) fn kinds(file: &[u8]) -> Vec<u8> {
         |unit: &&[u8]| unit[4..8].iter().zip(&unit[8..CONTENT]).all(|(one, other)| *one == !other);
 
     // An entry has its length twice, once inverted. The further units of a large one don't.
-    file.chunks_exact(UNIT).skip(1).filter(begins_entry).map(|unit| unit[CONTENT]).collect()
+    file.chunks(UNIT).skip(1).filter(begins_entry).map(|unit| unit[CONTENT]).collect()
 }
 
 /// How many leases have an entry and have not ended.

@@ -122,37 +122,3 @@ fn the_margin_grows_with_the_node_timeout() {
         }
     });
 }
-
-// BEGIN TEMP
-#[test]
-#[ignore]
-fn temp_partitions() {
-    on_every_server(|version| {
-        let timeout: u64 = std::env::var("T").unwrap().parse().unwrap();
-        let n: usize = std::env::var("N").unwrap().parse().unwrap();
-        let network = Network::default();
-        let nodes = cluster_on(&network, &Server::builder(version).cluster(), n);
-        for node in &nodes {
-            cmd!(node.connect(), "CONFIG", "SET", "cluster-node-timeout", timeout).assert_ok();
-        }
-        sleep(std::time::Duration::from_millis(timeout + fastrand::u64(0..timeout / 2)));
-        let (old, successor) = (&nodes[0], &nodes[n]);
-        let t0 = std::time::Instant::now();
-        network.partition(&[0]);
-        let (granted, promoted) = std::thread::scope(|s| {
-            let p = s.spawn(|| {
-                let mut c = successor.connect();
-                eventually(6 * TIMEOUT, || c.run("ROLE").array()[0].text() == "master");
-                t0.elapsed()
-            });
-            (last_grant(old, is_cluster_down).unwrap(), p.join().unwrap())
-        });
-        println!(
-            "RESULT {version} T={timeout} N={n} last grant {:?} promoted {promoted:?} after {:.2} q {}",
-            granted - t0,
-            (granted - t0).as_secs_f64() - promoted.as_secs_f64(),
-            quarantine_length(successor)
-        );
-        assert_outlasts(successor, granted);
-    });
-}

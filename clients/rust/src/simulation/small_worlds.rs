@@ -184,8 +184,8 @@ impl World {
         let mut transitions = self.deliveries();
         let is_network_idle = transitions.is_empty();
 
-        for client in 0..CLIENTS {
-            if matches!(self.clients[client].phase, Phase::Holding { .. }) {
+        for (client, state) in self.clients.iter().enumerate() {
+            if matches!(state.phase, Phase::Holding { .. }) {
                 transitions.push(Transition::Release { client });
             }
         }

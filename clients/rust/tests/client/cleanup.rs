@@ -15,6 +15,7 @@ use crate::support::*;
 /// Stands for the application's task, whose memory a waker keeps alive.
 struct Task;
 
+#[expect(clippy::manual_noop_waker, reason = "the test counts the references to this waker")]
 impl Wake for Task {
     fn wake(self: Arc<Self>) {}
 }
