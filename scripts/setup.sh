@@ -131,6 +131,10 @@ for_all() {
     [[ ${THOROUGH:-} != yes ]] || for_systemd
 }
 
+check_python() {
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' || die "python3 is older than 3.15: put a newer one on the PATH"
+}
+
 check_java() {
     has javac || die "the JDK is missing: clients/java/pom.xml names the version"
     has mvn || die "Maven is missing: clients/java/pom.xml names the version"
@@ -228,13 +232,16 @@ for purpose; do
     lint) get_linters ;;
     links) get_lychee ;;
     node) get_node ;;
+    python | php | systemd) check_python ;;
     java) check_java ;;
     go) check_go ;;
     dist)
+        check_python
         check_java
         get_node
         ;;
     all)
+        check_python
         check_java
         check_go
         get_node

@@ -20,6 +20,8 @@ jobs:
         with:
           fetch-depth: 0 # the Rust API is compared with that of the last release
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.15"}
       - uses: actions/setup-java@v5
         with: {distribution: temurin, java-version: 25}
       - uses: stCarolas/setup-maven@v5

@@ -41,6 +41,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with: {go-version: stable, cache: false}
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.15"}
       - uses: actions/setup-java@v5
         with: {distribution: temurin, java-version: 25}
       - uses: stCarolas/setup-maven@v5
