@@ -26,7 +26,7 @@ class Relay:
 
     @classmethod
     @asynccontextmanager
-    async def to(cls, server: int) -> AsyncIterator["Relay"]:
+    async def to(cls, server: int) -> AsyncIterator[Relay]:
         """Listens on a new port until the end of the block."""
         with ExitStack() as cleanup:
             relay = cls(server, lasting_port(cleanup))
