@@ -9,7 +9,7 @@ if [ "$(readlink -f "$(command -v "$1")")" = "/usr/local/bin/$FAMILY-server" ]; 
     if [ "$(id -u)" = 0 ]; then
         # It corrects the owners in the data folder only if it knows all files there.
         if [ -z "$(find . -mindepth 1 -maxdepth 1 ! -name '*.rdb' ! -name appendonlydir)" ]; then
-            chown -R "$FAMILY" .
+            find . ! -user "$FAMILY" -exec chown "$FAMILY" {} +
         fi
 
         exec /usr/bin/setpriv --reuid "$FAMILY" --regid "$FAMILY" --clear-groups "$0" "$@"
