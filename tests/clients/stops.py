@@ -117,7 +117,10 @@ async def holders_and_waiters_outlast_a_stall_and_a_quick_restart_of_the_primary
 
 @shared_deployment()
 async def holders_and_waiters_leave_a_primary_that_is_cut_off_from_its_group(stages: list[Stage]) -> None:
-    """Nobody can demote the old primary, and it goes on answering. So only its errors tell the clients to move."""
+    """Nobody can demote the old primary, and it goes on answering. Holders must move during the partition.
+
+    A waiter in PHP, and a new request through ioredis, move only when Sentinel has demoted the old primary.
+    """
     programs = {stage: Program(stage) for stage in stages}
 
     async with distant_group(stages[0].server_name, down_after=5000) as group:
@@ -141,8 +144,10 @@ async def holders_and_waiters_leave_a_primary_that_is_cut_off_from_its_group(sta
         failover = time.monotonic() - began
 
         await each(stages, lambda s: programs[s].keeps_its_locks(new, began + WATCHED_FOR))
+        assert await info(old, "lock_stopped") == "1"
+
+        group.relay.heal()
         await calls
         await each(stages, lambda s: programs[s].goes_on())
 
-        assert await info(old, "lock_stopped") == "1"
         excuse_slow_failover(stages, failover)

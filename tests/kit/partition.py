@@ -21,8 +21,10 @@ class Relay:
     def __init__(self, server: int, port: int) -> None:
         self.port = port
         self._server = server
-        self._is_partitioned = False
         self._tasks: set[asyncio.Task[None]] = set()
+
+        self._is_whole = asyncio.Event()
+        self._is_whole.set()
 
     @classmethod
     @asynccontextmanager
@@ -36,8 +38,12 @@ class Relay:
             yield relay
 
     def partition(self) -> None:
-        """Drops all traffic of the other machines from now on, even the end of a connection."""
-        self._is_partitioned = True
+        """Holds back all traffic of the other machines, even the end of a connection."""
+        self._is_whole.clear()
+
+    def heal(self) -> None:
+        """Delivers what the partition has held back, as TCP does."""
+        self._is_whole.set()
 
     def _cancel(self) -> None:
         for task in self._tasks:
@@ -65,8 +71,8 @@ class Relay:
             await self._hang_if_cut_off(machine)
 
     async def _hang_if_cut_off(self, machine: str) -> None:
-        if self._is_partitioned and machine != CLIENTS:
-            await asyncio.Event().wait()
+        if machine != CLIENTS:
+            await self._is_whole.wait()
 
 
 @dataclass
