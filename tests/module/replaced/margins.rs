@@ -65,7 +65,7 @@ fn there_is_no_margin_after_a_crash_or_a_shutdown() {
 fn a_primary_that_sends_a_full_sync_counts_as_alive() {
     on_every_server(|version| {
         let (_first, [replica]) = replicated(&Server::builder(version));
-        let second = Server::builder(version).config("rdb-key-save-delay", 600_000_000).start();
+        let second = Server::builder(version).config("rdb-key-save-delay", 20_000_000).start();
         second.connect().run("MSET a 1 b 2").assert_ok();
 
         point(&replica, &second);
