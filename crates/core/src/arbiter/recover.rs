@@ -13,8 +13,8 @@ use crate::time::Millis;
 use alloc::vec::Vec;
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// Recovers a lease, or removes one that has ended. Returns whether it has recovered one. It does not if the lease has
-    /// expired, if the lock has a later one that contradicts it, or if the key has another type or belongs to another node.
+    /// Recovers a running lease, or removes an ended lease. Returns whether a lease was recovered. That is false if the lease has
+    /// expired, if a later lease contradicts it, or if the key has another type or belongs to another node.
     pub fn recover(&mut self, unrecovered: &Unrecovered) -> bool {
         let now = self.now.at;
         let key = self.keys.open(unrecovered.key.as_key());

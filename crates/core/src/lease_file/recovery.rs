@@ -22,7 +22,7 @@ pub struct Unrecovered {
     pub data: Data,
 }
 
-/// The caller recovers each one that it takes, or else [erases](Self::erase) it.
+/// The caller must recover each lease that it takes out, or [erase](Self::erase) its entry.
 impl<S: BuildHasher> LeaseFile<S> {
     /// A holder can have several entries: after a crash while one moves, or if its owner has taken the lock again. And a lease
     /// that has left its key can come back, as after an eviction. So a lease that runs counts most, and then an end.

@@ -1,7 +1,7 @@
 //! Which leases a dump may contain. If one of them ends, only its entry keeps a start from bringing it back.
 //!
-//! No event says which snapshot becomes the dump: a child may fail, or write an AOF or a full sync. So the file reckons with two
-//! snapshots, the one that is known to be saved and the last one. When the next one begins, one of the two no longer matters.
+//! No event says which snapshot becomes the dump: a child may fail, or write an AOF or a full sync. So the file tracks two
+//! snapshots: the newest saved snapshot, and the last snapshot that has begun. Each new snapshot replaces one of them.
 
 use crate::coverage::Snapshot;
 use crate::lock::Lease;
