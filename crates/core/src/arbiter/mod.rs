@@ -15,7 +15,7 @@ mod events;
 mod grant;
 mod hand_off;
 mod holder;
-mod long_leases;
+mod lease_limits;
 mod pending;
 mod prolong;
 mod prolongations;

@@ -1,5 +1,7 @@
-//! Stops long leases while the replicas can't confirm them, and all leases while the server may have been replaced. A request is
-//! refused before it writes, and a waiter keeps its position.
+//! Which leases a reply may promise now. Long leases wait while the replicas can't confirm them, and all leases while this server
+//! may have been replaced. A successor prolongs no lease that its old primary could grant again.
+//!
+//! A request is refused before it writes, and a waiter keeps its position.
 
 use super::admission::GrantKind;
 use super::state::Arbiter;
