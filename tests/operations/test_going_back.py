@@ -51,11 +51,11 @@ async def test_a_lease_that_the_last_release_has_ended_does_not_return(site: Sit
     await server.ask("CONFIG", "REWRITE")
     await server.ask("LOCK.ACQUIRE", LOCK, "anna", 600_000)
 
-    async def has_slot() -> bool:
+    async def has_entry() -> bool:
         return any(b"anna" in file.read_bytes() for file in server.server.folder.glob(".redislock-*"))
 
     # After a clean stop, the file may say that it is not needed.
-    await until("the file has the lease", has_slot)
+    await until("the file has the lease", has_entry)
     server.server.kill()
     assert (await run_block(server, "maintenance", "Delete the lease file")).status == 0
     install(LAST_MODULE, site)
