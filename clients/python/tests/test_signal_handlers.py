@@ -116,3 +116,31 @@ def test_a_callback_of_the_client_releases_through_the_client(proxy: Proxy, one_
 
         assert not one_server.holders(KEY)
         assert b"LOCK.RELEASE" in proxy.links[0].requests
+
+
+def test_a_callback_of_the_client_learns_of_a_loss_from_a_slow_server(proxy: Proxy, one_server: Server) -> None:
+    with redislock.Redis(port=proxy.port) as client:
+        lock = client.lock(KEY, timeout=600)
+        assert lock.acquire()
+
+        one_server.call("LOCK.BREAK", KEY)
+        proxy.delay = 0.7
+
+        with pytest.raises(redis.exceptions.LockNotOwnedError):
+            client.transaction(lambda _: lock.release())
+
+
+def test_a_subscriber_learns_of_a_loss_from_a_slow_server(proxy: Proxy, one_server: Server) -> None:
+    with redislock.Redis(port=proxy.port) as client, one_server.admin.pubsub() as subscriber:
+        lock = client.lock(KEY, timeout=600)
+        assert lock.acquire()
+
+        subscriber.subscribe(jobs=lambda _: lock.release())
+        assert subscriber.get_message(timeout=30)
+
+        one_server.call("LOCK.BREAK", KEY)
+        one_server.call("PUBLISH", "jobs", "done")
+        proxy.delay = 0.7
+
+        with pytest.raises(redis.exceptions.LockNotOwnedError):
+            subscriber.get_message(timeout=30)
