@@ -68,6 +68,18 @@ describe("a blocked event loop", () => {
     await assertHeld(held);
   });
 
+  test("keeps no lock of node-redlock's interface past its maxHold", async (t) => {
+    let exists: number | undefined;
+
+    const work = new Redlock([open(t)]).using(["hanging"], TTL, { maxHold: TTL / 8 }, async () => {
+      blockBeyondTtl();
+      exists = await server.admin.exists("hanging");
+    });
+
+    await assert.rejects(work);
+    assert.equal(exists, 0);
+  });
+
   test("keeps no lock that is fixed, past its maxHold, released, broken, handed over or of a closed client", async (t) => {
     const locks = new Locks(open(t), options);
     const kept = await locks.acquire("kept");
