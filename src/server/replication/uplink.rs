@@ -53,6 +53,7 @@ impl UplinkWatch {
             (None, _) if is_syncing == "1" => Uplink::Alive,
             (None, Some(silence)) if has_timed_out(ctx, silence) => Uplink::Silent,
             (None, None) if self.uplink == Uplink::Silent => Uplink::Silent,
+            (None, _) if is_in_handshake(ctx) => Uplink::Alive,
             (None, _) => Uplink::Closed,
         };
 
@@ -62,6 +63,11 @@ impl UplinkWatch {
 
         self.uplink.margin(self.node_timeout)
     }
+}
+
+/// Whether the primary has accepted a new connection. It may keep a replica waiting there for its full sync, which INFO does not show.
+fn is_in_handshake(ctx: &QueryCtx) -> bool {
+    inner_call::link_state(ctx).is_some_and(|state| state == "handshake")
 }
 
 /// Whether this replica has closed the link itself, after so many seconds of silence.

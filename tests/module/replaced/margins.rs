@@ -4,6 +4,7 @@ use super::support::{
     let_survey_pass, quarantine_end, quarantine_length, replicated, until_primary_is_silent,
 };
 use crate::support::group::{point, until_field};
+use crate::support::syncs::delay_full_syncs;
 use crate::support::{TIMEOUT, let_tick_pass};
 use redislock_testkit::{Server, eventually, follow, on_every_server, promote, wait_in_sync};
 use std::time::Duration;
@@ -70,6 +71,22 @@ fn a_primary_that_sends_a_full_sync_counts_as_alive() {
 
         point(&replica, &second);
         until_field(&replica, "master_sync_in_progress", "1");
+        let_survey_pass(&replica);
+
+        promote(&replica);
+        assert_eq!(quarantine_length(&replica), 45_000);
+    });
+}
+
+#[test]
+fn a_primary_that_delays_a_full_sync_counts_as_alive() {
+    on_every_server(|version| {
+        let (_first, [replica]) = replicated(&Server::builder(version));
+        let second = Server::start(version);
+        delay_full_syncs(&second);
+
+        point(&replica, &second);
+        until_field(&second, "connected_slaves", "1");
         let_survey_pass(&replica);
 
         promote(&replica);
