@@ -4,6 +4,7 @@
 # - the module is loaded, and so is the data;
 # - a replica follows its primary, and with the setting `replicas` it could take over without a quarantine;
 # - a primary with that setting has a majority. It is ready in a quarantine, too, since holders must reach it;
+# - a primary without that setting is not stopped;
 # - in a cluster, the state of the cluster is ok.
 #
 # For an independent node of Redlock, run `ready-probe.sh --redlock`. Such a node is not ready in a quarantine: it grants
@@ -90,6 +91,8 @@ elif has role:slave; then
 else
     ! has lock_majority:0 ||
         not_ready "no majority of the servers acknowledges grants. If all replicas are running, run redislock doctor"
+    ! has lock_stopped:1 ||
+        not_ready "this primary is stopped, because a replica may have replaced it. If that lasts, run redislock doctor"
 fi
 
 if has cluster_enabled:1; then

@@ -4,11 +4,11 @@ import asyncio
 from asyncio.subprocess import PIPE, Process
 from contextlib import suppress
 
-from nodes import Site, run, until
+from nodes import Outcome, Site, run, until
 
 from kit.aio import ask, info, launch
 from kit.partition import DistantGroup, distant_group
-from kit.paths import TOOL
+from kit.paths import ROOT, TOOL
 from kit.server import Server, frozen
 
 KEY = "job"
@@ -101,6 +101,25 @@ async def test_a_job_and_its_waiter_outlast_a_stall_and_a_quick_restart(site: Si
 
     await is_renewed(group.primary)
     await succeed_in_turn(jobs)
+
+
+async def test_a_stopped_primary_is_not_ready(site: Site) -> None:
+    """A rolling restart would go on to its successor."""
+    group = await site.cleanup.enter_async_context(distant_group(site.server, down_after=600_000))
+
+    async def probe() -> Outcome:
+        return await run(ROOT / "packaging/ready-probe.sh", PATH=str(site.path), REDISLOCK_PORT=str(group.primary.port))
+
+    assert (await probe()).status == 0
+
+    group.relay.partition()
+    await shows(group.primary, "lock_stopped", "1")
+    outcome = await probe()
+    assert (outcome.status, "this primary is stopped" in outcome.output) == (1, True), outcome
+
+    group.relay.heal()
+    await shows(group.primary, "lock_stopped", "0")
+    assert (await probe()).status == 0
 
 
 async def test_a_job_and_its_waiter_leave_a_primary_that_is_cut_off_from_its_group(site: Site) -> None:
