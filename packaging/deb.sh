@@ -60,7 +60,11 @@ if [[ -n $is_portable ]]; then
 else
     mkdir "$work/debian"
     printf 'Source: redislock\n\nPackage: redislock\nArchitecture: any\n' >"$work/debian/control"
-    libraries=$(cd "$work" && dpkg-shlibdeps -O "$stage/usr/bin/redislock" "$stage/usr/lib/redis/modules/libredislock.so")
+
+    # A GCC from outside Debian may put its libgcc_s first in the search path. That file belongs to no package.
+    debian_libraries=/usr/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)
+    binaries=("$stage/usr/bin/redislock" "$stage/usr/lib/redis/modules/libredislock.so")
+    libraries=$(cd "$work" && dpkg-shlibdeps -l"$debian_libraries" -O "${binaries[@]}")
 fi
 cat >"$stage/DEBIAN/control" <<END
 Package: redislock
