@@ -53,8 +53,10 @@ impl UplinkWatch {
             (None, _) if is_syncing == "1" => Uplink::Alive,
             (None, Some(silence)) if has_timed_out(ctx, silence) => Uplink::Silent,
             (None, None) if self.uplink == Uplink::Silent => Uplink::Silent,
-            (None, _) if is_in_handshake(ctx) => Uplink::Alive,
-            (None, _) => Uplink::Closed,
+            // A killed process can close its port after its connections, and so accept the replica's first attempt to reconnect.
+            (None, Some(_)) => Uplink::Closed,
+            (None, None) if is_in_handshake(ctx) => Uplink::Alive,
+            (None, None) => Uplink::Closed,
         };
 
         if cluster::is_enabled() && (self.node_timeout.is_none() || !events::reports_settings()) {

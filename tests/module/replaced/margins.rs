@@ -62,6 +62,24 @@ fn there_is_no_margin_after_a_crash_or_a_shutdown() {
     });
 }
 
+/// The kernel closes the newest connections of a killed process first, and its port last. With many clients, the replica
+/// has time to connect again in between.
+#[test]
+fn there_is_no_margin_after_the_crash_of_a_primary_with_many_clients() {
+    on_every_server(|version| {
+        let primary = Server::start(version);
+        let _clients: Vec<_> = (0..200).map(|_| primary.connect()).collect();
+        let replica = Server::builder(version).replica_of(&primary).start();
+        wait_in_sync(&primary, &replica);
+
+        primary.kill9();
+        until_field(&replica, "master_link_status", "down");
+
+        promote(&replica);
+        assert_eq!(quarantine_length(&replica), 30_000);
+    });
+}
+
 #[test]
 fn a_primary_that_sends_a_full_sync_counts_as_alive() {
     on_every_server(|version| {
