@@ -8,6 +8,7 @@ mod evictions;
 mod failed_saves;
 mod generic_commands;
 mod ignored_dump;
+mod kept_ttls;
 mod moved_ttls;
 mod rdb_and_aof;
 mod stored;
