@@ -33,6 +33,11 @@ pub(super) enum Exception {
     /// server's functions, and the flush fails without the module too.
     OtherSlotsInTransaction,
 
+    /// SCAN in a transaction can expire a key of another slot. If that is a hash whose fields have TTLs, a node of Valkey 9 keeps
+    /// a pointer to it, and crashes when it next expires fields, also without the module (valkey-io/valkey#4380). RANDOMKEY
+    /// expires keys in the same way. Valkey 9.0.9 and 9.1.5 have the fix.
+    ExpiredHashOfOtherSlot,
+
     /// From Redis 7.4 and Valkey 8 on, a full node can't evict the keys of other slots while it resumes a blocked pop. Without
     /// the module, Redis 8.8 then counts evictions that it does not carry out, and the others stop answering.
     EvictionInBlockedPop,
@@ -85,6 +90,7 @@ impl Exception {
             Self::PendingStreamEntries => case.version.is_redis_6(),
             Self::MemoryUsage => !is_valkey && release == (8, 6),
             Self::OtherSlotsInTransaction => !is_valkey && release == (8, 6) && case.is_cluster(),
+            Self::ExpiredHashOfOtherSlot => is_early_valkey_9 && case.is_cluster(),
             Self::EvictionInBlockedPop => release >= (7, 4) && case.is_cluster() && case.evicts(),
             Self::MsetexInForeignSlot => is_valkey && case.has(Feature::Migration),
             Self::EvictionInAtomicMigration => is_valkey && case.evicts(),
@@ -109,7 +115,9 @@ pub(super) fn is_left_out(template: &str, case: &Case) -> bool {
             &[Exception::DeferredArrayLength]
         }
         ["MEMORY", ..] => &[Exception::MemoryUsage],
-        ["SCAN" | "RANDOMKEY", ..] => &[Exception::OtherSlotsInTransaction],
+        ["SCAN" | "RANDOMKEY", ..] => {
+            &[Exception::OtherSlotsInTransaction, Exception::ExpiredHashOfOtherSlot]
+        }
         ["BLPOP" | "BLMOVE" | "BZPOPMIN", ..] => &[Exception::EvictionInBlockedPop],
         ["MSETEX", ..] => &[Exception::MsetexInForeignSlot],
         ["HPEXPIRE", _, "%short", ..] => &[Exception::CopyOfExpiredFields],
