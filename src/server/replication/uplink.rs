@@ -53,7 +53,8 @@ impl UplinkWatch {
             (None, _) if is_syncing == "1" => Uplink::Alive,
             (None, Some(silence)) if has_timed_out(ctx, silence) => Uplink::Silent,
             (None, None) if self.uplink == Uplink::Silent => Uplink::Silent,
-            // A killed process can close its port after its connections, and so accept the replica's first attempt to reconnect.
+            // A killed process can close its port last, and so accept the first attempt to reconnect. A handshake therefore
+            // counts only from the next survey on. Until then, a living primary has no margin either.
             (None, Some(_)) => Uplink::Closed,
             (None, None) if is_in_handshake(ctx) => Uplink::Alive,
             (None, None) => Uplink::Closed,

@@ -14,7 +14,7 @@ const CLUSTER_SLACK: u64 = 1_000;
 /// What a replica knows about its link to the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Uplink {
-    /// The primary has closed the link, so its process has ended. Or there has been no link.
+    /// The primary has closed the link, so its process has probably ended. Or there has been no link.
     #[default]
     Closed,
     /// Nothing has arrived for seconds. The replica may have closed the link for that reason.
