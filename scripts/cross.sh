@@ -14,7 +14,7 @@ rust_target=${target%%.*}
 # shellcheck source=scripts/python.sh
 . "$root/scripts/python.sh"
 
-ZIG_PACKAGES=(ziglang==0.15.2 cargo-zigbuild==0.24.1)
+ZIG_PACKAGES=(ziglang==0.17.1 cargo-zigbuild==0.25.1)
 mkdir -p "$folder"
 use_python "${ZIG_PACKAGES[@]}" >&2
 if [[ $command == cc ]]; then
