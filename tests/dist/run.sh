@@ -18,7 +18,7 @@ MODULE_TESTS=(
     persistence/{evictions,stored} stories waiting/{connections,deadlocks,queues}
 )
 # These tests in those files need such a library, too.
-SKIPPED=(evictions::a_stepped_clock_ends_no_lease guard::search::)
+SKIPPED=(evictions::a_stepped_clock_ends_no_lease log::the_log_merges_repeated_incidents guard::search::)
 
 cargo_flags=()
 while [[ $1 != -- ]]; do
