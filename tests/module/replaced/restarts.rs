@@ -1,11 +1,12 @@
 //! A primary that Sentinel has watched may have been replaced while it was down, so it starts stopped.
 
 use super::support::{
-    NEVER, assert_stays_stopped, assert_stopped, is_demoted, last_grant, let_survey_pass, replicated,
-    try_lock, until_granting,
+    NEVER, RECONFIGURATION, assert_stays_stopped, assert_stopped, is_demoted, last_grant, let_survey_pass,
+    quarantine_length, replicated, try_lock, until_granting,
 };
 use crate::support::group::until_field;
-use redislock_testkit::{Fsync, SentinelGroup, Server, Version, on_every_server, wait_in_sync};
+use crate::support::syncs::delay_full_syncs;
+use redislock_testkit::{Fsync, SentinelGroup, Server, Version, on_every_server, promote, wait_in_sync};
 use std::time::Duration;
 
 /// A primary with these replicas and one Sentinel, which begins no failover.
@@ -36,7 +37,7 @@ fn an_old_primary_that_starts_after_the_failover_grants_nothing() {
 }
 
 #[test]
-fn a_restarted_primary_is_stopped_until_a_replica_is_back_and_its_holder_keeps_the_lock() {
+fn a_restarted_primary_is_stopped_until_its_replica_is_back_and_its_holder_keeps_the_lock() {
     on_every_server(|version| {
         let group = watched(version, 1);
         let (primary, replica) = (&group.servers[0], &group.servers[1]);
@@ -57,6 +58,53 @@ fn a_restarted_primary_is_stopped_until_a_replica_is_back_and_its_holder_keeps_t
             until_granting(primary);
             assert_eq!(primary.connect().run("LOCK.RENEW k anna 600000").int(), token);
         }
+    });
+}
+
+/// Sentinel completes a failover that it has begun, even if the primary returns.
+#[test]
+fn a_replica_that_has_ended_the_stop_is_promoted_with_the_whole_margin() {
+    on_every_server(|version| {
+        let group = watched(version, 1);
+        let (primary, replica) = (&group.servers[0], &group.servers[1]);
+        delay_full_syncs(primary);
+        primary.connect().run("CONFIG REWRITE").assert_ok();
+
+        primary.kill9();
+        primary.restart();
+        until_granting(primary);
+
+        promote(replica);
+        assert_eq!(quarantine_length(replica), 45_000);
+    });
+}
+
+/// Valkey lists both connections of a dual-channel sync in INFO.
+#[test]
+fn a_replica_with_two_connections_counts_once() {
+    on_every_server(|version| {
+        let mut settings = Server::builder(version).aof(Fsync::Always);
+        if version.is_valkey() {
+            settings = settings.config("dual-channel-replication-enabled", "yes");
+        }
+
+        let group = SentinelGroup::start_with(vec![settings; 4], 1, NEVER);
+        let primary = &group.servers[0];
+        until_field(primary, "pubsub_channels", "1");
+        let_survey_pass(primary);
+
+        // The full sync after the restart outlasts the test.
+        let mut admin = primary.connect();
+        admin.run("MSET a 1 b 2").assert_ok();
+        admin.run("CONFIG SET rdb-key-save-delay 20000000").assert_ok();
+        admin.run("CONFIG REWRITE").assert_ok();
+
+        primary.kill9();
+        group.servers[1..3].iter().for_each(promote);
+        primary.restart();
+
+        until_field(primary, "connected_slaves", if version.is_valkey() { "2" } else { "1" });
+        assert_stays_stopped(primary, RECONFIGURATION + Duration::from_secs(1));
     });
 }
 

@@ -17,6 +17,9 @@ pub(super) const SILENCE: Duration = Duration::from_secs(7);
 /// For how long a stop lasts after its cause was last seen.
 pub(super) const PROBATION: Duration = Duration::from_secs(20);
 
+/// For how long a stop goes on when all replicas but one are back.
+pub(super) const RECONFIGURATION: Duration = Duration::from_secs(3);
+
 /// A `down-after-milliseconds` with which the Sentinels begin no failover during a test.
 pub(super) const NEVER: Duration = Duration::from_secs(600);
 

@@ -102,25 +102,51 @@ fn a_stop_outlasts_the_silent_connections() {
 }
 
 #[test]
-fn it_ends_when_half_of_the_replicas_have_acknowledged_a_later_write_or_sync_anew() {
+fn it_ends_soon_after_all_replicas_have_acknowledged_a_later_write() {
     let mut primary = Primary::cut_off();
     assert!(!primary.contact.must_ask(&[SILENT, SILENT]));
     assert!(primary.contact.must_ask(&[SILENT, HEARD]));
 
-    assert!(primary.run(1, &[HEARD, HEARD], "a b c", "a"));
-    assert!(!primary.run(1, &[SILENT, BACK], "a b c", "a"));
-    assert!(!Primary::cut_off().run(1, &[SILENT, SYNCING], "a b c", "a"));
+    assert!(primary.run(5, &[HEARD, HEARD], "a b c", "a"));
+    assert!(primary.run(1, &[BACK, BACK], "a b c", "a"));
+
+    for (later, is_stopped) in [(199, true), (200, false)] {
+        let now = primary.now.plus(later);
+
+        primary.contact.survey(&[BACK, BACK], OFFSET, now);
+        assert_eq!(primary.contact.is_stopped(now), is_stopped);
+    }
 }
 
 #[test]
-fn after_one_replica_has_left_the_other_one_must_stay_for_three_seconds() {
-    let mut kept = Primary::cut_off();
-    assert!(kept.run(3, &[BACK], "a b c", "a b c"));
-    assert!(!kept.run(1, &[BACK], "a b c", "a b c"));
+fn if_a_replica_is_missing_or_syncs_the_others_must_stay_for_three_seconds() {
+    for replicas in [&[BACK][..], &[SYNCING], &[SILENT, BACK], &[SYNCING, BACK], &[SYNCING, SYNCING]] {
+        let mut kept = Primary::cut_off();
+
+        assert!(kept.run(3, replicas, "a b c", "a"), "{replicas:?}");
+        assert!(!kept.run(1, replicas, "a b c", "a"), "{replicas:?}");
+    }
 
     let mut replaced = Primary::cut_off();
     assert!(replaced.run(2, &[BACK], "a b c", "a b c"));
     assert!(replaced.run(15, &[], "a b c", "a b c"));
+}
+
+#[test]
+fn the_three_seconds_begin_again_when_a_replica_leaves() {
+    let mut primary = Primary::cut_off();
+
+    assert!(primary.run(3, &[SYNCING, BACK], "a b c", "a b c"));
+    assert!(primary.run(3, &[BACK], "a b c", "a b c"));
+    assert!(!primary.run(1, &[BACK], "a b c", "a b c"));
+}
+
+#[test]
+fn only_one_replica_may_be_missing() {
+    let mut primary = Primary::restarted(4);
+
+    assert!(primary.run(10, &[BACK, BACK], "a b c", "a b c"));
+    assert!(!primary.run(4, &[BACK, BACK, BACK], "a b c", "a b c"));
 }
 
 #[test]
@@ -161,7 +187,7 @@ fn a_stall_stops_a_primary_with_replicas_before_the_next_survey() {
 fn after_a_stall_it_waits_for_its_replicas_but_not_for_ever() {
     let mut primary = Primary::stalled(&[HEARD], 8_000);
     assert!(primary.run(2, &[HEARD], "", ""));
-    assert!(!primary.run(1, &[BACK], "", ""));
+    assert!(!primary.run(2, &[BACK], "", ""));
 
     let mut primary = Primary::stalled(&[HEARD], 8_000);
     assert!(primary.run(20, &[], "", ""));
@@ -195,7 +221,7 @@ fn the_stop_of_a_restart_ends_when_the_replicas_have_reconnected() {
     let mut primary = Primary::restarted(2);
 
     assert!(primary.run(1, &[], "a b c", "a b c"));
-    assert!(!primary.run(1, &[BACK, SYNCING], "a b c", "a b c"));
+    assert!(!primary.run(2, &[BACK, BACK], "a b c", "a b c"));
 }
 
 #[test]
