@@ -210,8 +210,13 @@ impl Facts {
     }
 
     /// How many replicas are connected.
+    ///
+    /// A dual-channel sync of Valkey begins with an RDB channel, and later adds a second line for the same replica.
     pub(super) fn replica_count(&self) -> u64 {
-        self.replica_lines().count() as u64
+        let count = |channel: &str| self.replica_lines().filter(|line| line.contains(channel)).count();
+        let listed_twice = count(",type=rdb-channel").min(count(",type=main-channel"));
+
+        (self.replica_lines().count() - listed_twice) as u64
     }
 
     /// Whether the server has a key that its `maxmemory-policy` lets it evict.

@@ -113,6 +113,27 @@ fn a_primary_with_replicas_is_advised_the_setting_replicas() {
 }
 
 #[test]
+fn a_replica_with_two_connections_counts_once() {
+    on_every_server(|version| {
+        let mut settings = without_aof(version);
+        if version.is_valkey() {
+            settings = settings.config("dual-channel-replication-enabled", "yes");
+        }
+
+        // The full sync outlasts the test.
+        let primary = settings.clone().config("rdb-key-save-delay", 20_000_000).start();
+        primary.connect().run("MSET a 1 b 2").assert_ok();
+
+        let _replica = settings.replica_of(&primary).start();
+        let connections = if version.is_valkey() { "2" } else { "1" };
+        wait_until("the sync has begun", || primary.info("connected_slaves") == connections);
+
+        let found = doctor(&[&primary.url()], &[]);
+        assert!(found.says("why", "the setting `replicas 1`"), "{:?}", found.findings);
+    });
+}
+
+#[test]
 fn a_replica_without_a_quarantine_is_a_danger() {
     let primary = without_aof(Version::first()).start();
     let replica = good(Version::first()).module_args(["quarantine", "no"]).start();
