@@ -1,10 +1,11 @@
 //! A primary that Sentinel has watched may have been replaced while it was down, so it starts stopped.
 
 use super::support::{
-    NEVER, RECONFIGURATION, assert_stays_stopped, assert_stopped, is_demoted, last_grant, let_survey_pass,
-    quarantine_length, replicated, try_lock, until_granting,
+    DEMOTION, NEVER, assert_stays_stopped, assert_stopped, is_demoted, last_grant, let_survey_pass,
+    quarantine_length, replicated, try_lock, until_granting, until_granting_without_a_replica,
 };
 use crate::support::group::until_field;
+use crate::support::let_tick_pass;
 use crate::support::syncs::delay_full_syncs;
 use redislock_testkit::{Fsync, SentinelGroup, Server, Version, on_every_server, promote, wait_in_sync};
 use std::time::Duration;
@@ -74,6 +75,7 @@ fn a_replica_that_has_ended_the_stop_is_promoted_with_the_whole_margin() {
         primary.restart();
         until_granting(primary);
 
+        let_tick_pass(replica);
         promote(replica);
         assert_eq!(quarantine_length(replica), 45_000);
     });
@@ -83,28 +85,51 @@ fn a_replica_that_has_ended_the_stop_is_promoted_with_the_whole_margin() {
 #[test]
 fn a_replica_with_two_connections_counts_once() {
     on_every_server(|version| {
-        let mut settings = Server::builder(version).aof(Fsync::Always);
+        let group = watched(version, 2);
+        let (primary, remaining) = (&group.servers[0], &group.servers[2]);
+        let mut admin = primary.connect();
+
         if version.is_valkey() {
-            settings = settings.config("dual-channel-replication-enabled", "yes");
+            for server in [primary, remaining] {
+                server.connect().run("CONFIG SET dual-channel-replication-enabled yes").assert_ok();
+            }
         }
 
-        let group = SentinelGroup::start_with(vec![settings; 4], 1, NEVER);
-        let primary = &group.servers[0];
-        until_field(primary, "pubsub_channels", "1");
-        let_survey_pass(primary);
-
         // The full sync after the restart outlasts the test.
-        let mut admin = primary.connect();
         admin.run("MSET a 1 b 2").assert_ok();
         admin.run("CONFIG SET rdb-key-save-delay 20000000").assert_ok();
         admin.run("CONFIG REWRITE").assert_ok();
 
         primary.kill9();
-        group.servers[1..3].iter().for_each(promote);
+        promote(&group.servers[1]);
         primary.restart();
 
         until_field(primary, "connected_slaves", if version.is_valkey() { "2" } else { "1" });
-        assert_stays_stopped(primary, RECONFIGURATION + Duration::from_secs(1));
+        assert_stays_stopped(primary, Duration::from_secs(4));
+    });
+}
+
+/// Sentinel can't reconfigure a replica that is down, so that one returns to the old primary.
+#[test]
+fn a_replica_that_has_missed_the_failover_does_not_end_the_stop() {
+    on_every_server(|version| {
+        let group = watched(version, 2);
+        let (old, absent) = (&group.servers[0], &group.servers[2]);
+
+        absent.kill9();
+        until_field(old, "connected_slaves", "1");
+        let_survey_pass(old);
+
+        old.kill9();
+        promote(&group.servers[1]);
+        old.restart();
+        absent.restart();
+
+        until_field(old, "connected_slaves", "1");
+        assert_stays_stopped(old, DEMOTION / 2);
+
+        // This Sentinel knows of no failover, so the group is like one in which a replica is just down.
+        until_granting_without_a_replica(old);
     });
 }
 

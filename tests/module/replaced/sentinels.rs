@@ -3,7 +3,8 @@
 
 use super::support::{
     NEVER, PROBATION, SILENCE, STALL, assert_no_pause, assert_outlasts, assert_stays_stopped, freeze_machine,
-    is_demoted, is_stop, last_grant, let_survey_pass, quarantine_length, until_granting, until_stopped,
+    is_demoted, is_stop, last_grant, let_survey_pass, quarantine_length, until_granting,
+    until_granting_without_a_replica, until_stopped,
 };
 use crate::support::TIMEOUT;
 use crate::support::group::until_field;
@@ -121,7 +122,7 @@ fn two_silent_machines_of_three_stop_a_primary_until_one_returns_or_an_administr
         until_stopped(primary);
 
         group.network.partition(&[2]);
-        until_granting(primary);
+        until_granting_without_a_replica(primary);
 
         freeze_machine(&group, 1);
         until_stopped(primary);

@@ -1,8 +1,8 @@
 //! What a stopped primary does, and what ends its stop.
 
 use super::support::{
-    PROBATION, RECONFIGURATION, STALL, assert_stays_stopped, assert_stopped, is_stop, replicated, stop,
-    try_lock, until_granting,
+    PROBATION, STALL, assert_stays_stopped, assert_stopped, is_stop, replicated, stop, try_lock,
+    until_granting,
 };
 use crate::support::group::until_field;
 use crate::support::syncs::{delay_full_syncs, start_tool};
@@ -90,9 +90,8 @@ fn waiters_keep_their_places_until_an_administrator_ends_the_stop() {
     });
 }
 
-/// After a promotion, Sentinel can leave all but two replicas with the old primary for as long as a full sync takes.
 #[test]
-fn a_stop_ends_when_all_replicas_but_one_acknowledge_a_later_write() {
+fn a_stop_ends_when_half_of_the_replicas_acknowledge_a_later_write() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<4>(&Server::builder(version));
 
@@ -105,12 +104,12 @@ fn a_stop_ends_when_all_replicas_but_one_acknowledge_a_later_write() {
         assert_stays_stopped(&primary, A_WHILE);
 
         // The replicas that have left still count.
+        replicas[2].kill9();
         replicas[3].kill9();
         replicas[0].resume();
-        replicas[1].resume();
-        assert_stays_stopped(&primary, RECONFIGURATION + A_WHILE);
+        assert_stays_stopped(&primary, A_WHILE);
 
-        replicas[2].resume();
+        replicas[1].resume();
         until_granting(&primary);
     });
 }

@@ -17,8 +17,8 @@ pub(super) const SILENCE: Duration = Duration::from_secs(7);
 /// For how long a stop lasts after its cause was last seen.
 pub(super) const PROBATION: Duration = Duration::from_secs(20);
 
-/// For how long a stop goes on when all replicas but one are back.
-pub(super) const RECONFIGURATION: Duration = Duration::from_secs(3);
+/// For how long a stop under Sentinel goes on when half of the replicas are back, but not all.
+pub(super) const DEMOTION: Duration = Duration::from_secs(12);
 
 /// A `down-after-milliseconds` with which the Sentinels begin no failover during a test.
 pub(super) const NEVER: Duration = Duration::from_secs(600);
@@ -115,6 +115,14 @@ pub(super) fn until_granting(server: &Server) {
     let mut client = server.connect();
 
     eventually(PROBATION / 2, || !try_lock(&mut client).is_error());
+}
+
+/// Waits until a primary under Sentinel grants, although one of its replicas is missing.
+#[track_caller]
+pub(super) fn until_granting_without_a_replica(server: &Server) {
+    let mut client = server.connect();
+
+    eventually(DEMOTION + TIMEOUT, || !try_lock(&mut client).is_error());
 }
 
 /// Asserts that a primary grants each request while `event` runs.

@@ -9,6 +9,7 @@ const OFFSET: u64 = 100;
 const SILENT: Follower = Follower { is_silent: true, offset: Some(OFFSET) };
 const HEARD: Follower = Follower { is_silent: false, offset: Some(OFFSET) };
 const BACK: Follower = Follower { is_silent: false, offset: Some(OFFSET + 1) };
+const LOADING: Follower = Follower { is_silent: false, offset: Some(0) };
 const SYNCING: Follower = Follower { is_silent: false, offset: None };
 
 struct Primary {
@@ -102,51 +103,63 @@ fn a_stop_outlasts_the_silent_connections() {
 }
 
 #[test]
-fn it_ends_soon_after_all_replicas_have_acknowledged_a_later_write() {
+fn a_replica_is_back_only_when_it_has_acknowledged_a_later_write() {
     let mut primary = Primary::cut_off();
     assert!(!primary.contact.must_ask(&[SILENT, SILENT]));
     assert!(primary.contact.must_ask(&[SILENT, HEARD]));
 
-    assert!(primary.run(5, &[HEARD, HEARD], "a b c", "a"));
-    assert!(primary.run(1, &[BACK, BACK], "a b c", "a"));
+    assert!(primary.run(60, &[HEARD, HEARD], "a b c", "a"));
+}
 
-    for (later, is_stopped) in [(199, true), (200, false)] {
-        let now = primary.now.plus(later);
+#[test]
+fn it_ends_when_all_replicas_are_back_and_have_had_time_to_notice_that() {
+    for (replicas, delay) in [([BACK, BACK], 200), ([BACK, SYNCING], 1_000)] {
+        let mut primary = Primary::cut_off();
+        assert!(primary.run(1, &replicas, "a b c", "a"));
 
-        primary.contact.survey(&[BACK, BACK], OFFSET, now);
-        assert_eq!(primary.contact.is_stopped(now), is_stopped);
+        for (later, is_stopped) in [(delay - 1, true), (delay, false)] {
+            let now = primary.now.plus(later);
+
+            primary.contact.survey(&replicas, OFFSET, now);
+            assert_eq!(primary.contact.is_stopped(now), is_stopped, "{replicas:?} after {later} ms");
+        }
     }
 }
 
 #[test]
-fn if_a_replica_is_missing_or_syncs_the_others_must_stay_for_three_seconds() {
-    for replicas in [&[BACK][..], &[SYNCING], &[SILENT, BACK], &[SYNCING, BACK], &[SYNCING, SYNCING]] {
-        let mut kept = Primary::cut_off();
+fn under_sentinel_half_of_the_replicas_must_stay_for_twelve_seconds() {
+    for replicas in [&[BACK][..], &[SYNCING], &[SILENT, BACK]] {
+        let mut primary = Primary::cut_off();
 
-        assert!(kept.run(3, replicas, "a b c", "a"), "{replicas:?}");
-        assert!(!kept.run(1, replicas, "a b c", "a"), "{replicas:?}");
+        assert!(primary.run(12, replicas, "a b c", "a"), "{replicas:?}");
+        assert!(!primary.run(1, replicas, "a b c", "a"), "{replicas:?}");
     }
 
-    let mut replaced = Primary::cut_off();
-    assert!(replaced.run(2, &[BACK], "a b c", "a b c"));
-    assert!(replaced.run(15, &[], "a b c", "a b c"));
+    assert!(Primary::restarted(3).run(20, &[BACK], "a b c", "a b c"));
 }
 
 #[test]
-fn the_three_seconds_begin_again_when_a_replica_leaves() {
-    let mut primary = Primary::cut_off();
+fn without_sentinel_they_must_stay_for_three_seconds() {
+    let mut kept = Primary::stalled(&[HEARD, HEARD], 8_000);
+    assert!(kept.run(4, &[BACK], "", ""));
+    assert!(!kept.run(1, &[BACK], "", ""));
 
-    assert!(primary.run(3, &[SYNCING, BACK], "a b c", "a b c"));
-    assert!(primary.run(3, &[BACK], "a b c", "a b c"));
-    assert!(!primary.run(1, &[BACK], "a b c", "a b c"));
+    let mut replaced = Primary::stalled(&[HEARD, HEARD], 8_000);
+    assert!(replaced.run(3, &[BACK], "", ""));
+    assert!(replaced.run(15, &[], "", ""));
 }
 
 #[test]
-fn only_one_replica_may_be_missing() {
-    let mut primary = Primary::restarted(4);
+fn under_sentinel_a_replica_that_has_left_is_missed_for_five_minutes() {
+    for (seconds, sentinels, is_missed) in [(299, "a", true), (300, "a", false), (1, "", false)] {
+        let mut primary = Primary::new();
+        primary.run(1, &[HEARD, HEARD], sentinels, sentinels);
+        primary.run(seconds, &[HEARD], sentinels, sentinels);
+        assert_eq!(primary.contact.candidates() == 2, is_missed);
 
-    assert!(primary.run(10, &[BACK, BACK], "a b c", "a b c"));
-    assert!(!primary.run(4, &[BACK, BACK, BACK], "a b c", "a b c"));
+        primary.now = primary.now.plus(8_000);
+        assert_eq!(primary.run(3, &[BACK], sentinels, sentinels), is_missed);
+    }
 }
 
 #[test]
@@ -221,7 +234,7 @@ fn the_stop_of_a_restart_ends_when_the_replicas_have_reconnected() {
     let mut primary = Primary::restarted(2);
 
     assert!(primary.run(1, &[], "a b c", "a b c"));
-    assert!(!primary.run(2, &[BACK, BACK], "a b c", "a b c"));
+    assert!(!primary.run(2, &[BACK, LOADING], "a b c", "a b c"));
 }
 
 #[test]
@@ -244,7 +257,7 @@ fn a_replica_that_has_left_is_a_candidate_for_five_minutes() {
     primary.run(1, &[HEARD, HEARD], "a", "a");
 
     assert!(!primary.run(299, &[], "a", "a"));
-    assert_eq!(primary.contact.candidates(), 1);
+    assert_eq!(primary.contact.candidates(), 2);
 
     primary.run(1, &[], "a", "a");
     assert_eq!(primary.contact.candidates(), 0);
