@@ -89,15 +89,15 @@ async def test_a_job_and_its_waiter_outlast_a_stall_and_a_quick_restart(site: Si
     async def was_refused() -> bool:
         return "errorstat_NOREPLICAS" in await ask(group.primary.port, "INFO", "errorstats")
 
-    await until("the renewal is refused", was_refused)
     await shows(group.primary, "lock_stopped", "0")
     await is_renewed(group.primary)
+    assert not await was_refused()
 
     # The replica would end the stop before the holder has met it.
     await asyncio.to_thread(group.primary.stop)
     with frozen(group.replica):
         await launch(group.primary)
-        await until("a further renewal is refused", was_refused)
+        await until("a renewal is refused", was_refused)
 
     await is_renewed(group.primary)
     await succeed_in_turn(jobs)

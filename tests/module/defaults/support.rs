@@ -8,8 +8,8 @@ use std::time::Duration;
 /// The default length of a quarantine, in milliseconds.
 pub(super) const Q: i64 = 30_000;
 
-/// The longest margin of a quarantine after a promotion, in milliseconds.
-const MARGIN: i64 = 15_000;
+/// The margin of a quarantine after a promotion, in milliseconds.
+const MARGIN: i64 = 20_000;
 
 /// How much is left of a server's quarantine.
 pub(super) fn pause(server: &Server) -> i64 {

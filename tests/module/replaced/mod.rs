@@ -1,7 +1,8 @@
-//! With no settings, a primary that may have been replaced stops granting, and its successor's quarantine covers the time
-//! until then.
+//! With no settings, a primary that may have been replaced makes no new holder, and renews only the leases that its
+//! successor's quarantine outlasts.
 
 mod clusters;
+mod false_alarms;
 mod margins;
 mod ordinary_events;
 mod reshards;
@@ -10,3 +11,4 @@ mod sentinels;
 mod stalls;
 mod stops;
 mod support;
+mod switches;

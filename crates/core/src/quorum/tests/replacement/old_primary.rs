@@ -1,0 +1,186 @@
+//! The real [`Contact`] in a model of its server: what the surveys find of the replicas and the voters.
+
+use super::history::{Deployment, Fault, History, STEP};
+use crate::quorum::{Contact, Follower, Voter};
+use crate::time::Millis;
+use std::vec;
+use std::vec::Vec;
+
+/// When a replica or Sentinel counts as silent.
+const SILENT_AFTER: u64 = 4_000;
+
+/// The server's clock at this time of the history.
+pub(super) fn clock(time: u64) -> Millis {
+    Millis(1_000_000 + time)
+}
+
+/// The connection of a replica or a voter.
+#[derive(Clone, Copy, Default)]
+struct Connection {
+    opened: u64,
+    heard: u64,
+    /// What a replica has acknowledged.
+    offset: u64,
+    /// Whether a Sentinel has opened it after it has learned of the promotion.
+    knows_successor: bool,
+}
+
+pub(super) struct OldPrimary<'a> {
+    history: &'a History,
+    contact: Contact,
+    next_survey: u64,
+    /// The end of the replication stream.
+    offset: u64,
+    replicas: Vec<Option<Connection>>,
+    /// The first one is on this primary's machine.
+    voters: [Option<Connection>; 3],
+    /// When it becomes a replica, once that is certain.
+    demotion: Option<u64>,
+}
+
+impl<'a> OldPrimary<'a> {
+    pub(super) fn new(history: &'a History) -> Self {
+        Self {
+            history,
+            contact: Contact::default(),
+            next_survey: 0,
+            offset: 0,
+            replicas: vec![None; history.replicas],
+            voters: [None; 3],
+            demotion: None,
+        }
+    }
+
+    pub(super) fn is_demoted(&self, time: u64) -> bool {
+        self.demotion.is_some_and(|demotion| demotion <= time)
+    }
+
+    /// Whether it answers its clients. A node of a cluster waits for two seconds after its start.
+    pub(super) fn is_serving(&self, time: u64) -> bool {
+        let history = self.history;
+        let is_joining = history.deployment == Deployment::Cluster
+            && history.fault == Fault::Crash
+            && (history.end()..history.end() + 2_000).contains(&time);
+
+        history.is_running(time) && !is_joining && !self.is_demoted(time)
+    }
+
+    /// See [`Contact::renewal_limit`].
+    pub(super) fn renewal_limit(&self, time: u64) -> Option<u64> {
+        self.contact.renewal_limit(self.history.quarantine_time, clock(time))
+    }
+
+    /// Runs one turn of the event loop. In the worst case, a server that wakes surveys before it reads its sockets.
+    pub(super) fn step(&mut self, time: u64) {
+        if self.history.fault == Fault::Crash && time == self.history.begin {
+            self.crash();
+        }
+        if !self.history.is_running(time) || self.is_demoted(time) {
+            return;
+        }
+
+        if self.next_survey <= time {
+            self.survey(time);
+        }
+        if !self.history.is_partitioned(time) {
+            self.read_replicas(time);
+        }
+        self.read_voters(time);
+    }
+
+    fn crash(&mut self) {
+        let is_watched = self.contact.is_watched();
+
+        self.contact = Contact::restarted(self.contact.replicas(), is_watched);
+        self.replicas.fill(None);
+        self.voters.fill(None);
+    }
+
+    fn survey(&mut self, time: u64) {
+        let now = clock(time);
+        let follower = |link: &Connection| Follower {
+            is_silent: time - link.heard >= SILENT_AFTER,
+            offset: Some(link.offset),
+        };
+        let followers: Vec<Follower> = self.replicas.iter().flatten().map(follower).collect();
+
+        self.contact.survey(&followers, self.offset, now);
+
+        let voters = self.seen_voters(time);
+        if self.history.deployment == Deployment::Sentinel
+            && !voters.is_empty()
+            && self.contact.needs_watch_check(now)
+        {
+            self.contact.note_watch(true, now);
+        }
+        if self.contact.needs_voters(now) {
+            self.contact.note_voters(&voters, now);
+        }
+
+        self.offset += u64::from(followers.iter().any(|follower| self.contact.must_ask(follower)));
+        self.next_survey = time + if self.contact.is_stopped(now) { STEP } else { 5 * STEP };
+    }
+
+    fn seen_voters(&self, time: u64) -> Vec<Voter> {
+        let voter = |link: Option<Connection>| match (self.history.deployment, link) {
+            (Deployment::ByHand, _) | (Deployment::Sentinel, None) => None,
+            (Deployment::Sentinel, Some(link)) if time - link.heard < SILENT_AFTER => {
+                Some(Voter::Sentinel((time / 1_000 - link.opened / 1_000) * 1_000))
+            }
+            // That is three quarters of the shortest node timeout that fits the histories.
+            (Deployment::Cluster, Some(link)) if time - link.heard < 3_750 => {
+                Some(Voter::Primary(time - link.heard))
+            }
+            _ => Some(Voter::Silent),
+        };
+
+        self.voters.into_iter().filter_map(voter).collect()
+    }
+
+    fn read_replicas(&mut self, time: u64) {
+        let history = self.history;
+
+        for (index, replica) in self.replicas.iter_mut().enumerate() {
+            let delay = if index == 0 { 0 } else { history.reconfiguration };
+            let is_off = index == 0 && history.is_replica_off && time >= 5_000;
+
+            if history.is_promoted_for(delay, time) || history.are_links_closed(time) {
+                *replica = None;
+            } else if !is_off {
+                let link = replica.get_or_insert_default();
+
+                // It acknowledges once a second, and when it is asked.
+                if link.offset < self.offset || time - link.heard >= 1_000 {
+                    *link = Connection { heard: time, offset: self.offset, ..*link };
+                }
+            }
+        }
+    }
+
+    fn read_voters(&mut self, time: u64) {
+        let history = self.history;
+        let is_partitioned = history.is_partitioned(time);
+
+        for (index, voter) in
+            self.voters.iter_mut().enumerate().filter(|(index, _)| *index == 0 || !is_partitioned)
+        {
+            let knows_successor = !is_partitioned && history.is_promoted_for(history.switches[index], time);
+
+            match voter {
+                Some(link) if link.knows_successor == knows_successor => {
+                    link.heard = if time - link.heard >= 1_000 { time } else { link.heard };
+                }
+                _ => *voter = Some(Connection { opened: time, heard: time, offset: 0, knows_successor }),
+            }
+        }
+
+        let delay = match history.deployment {
+            Deployment::Sentinel => {
+                self.voters.iter().flatten().any(|link| link.knows_successor).then_some(11_500)
+            }
+            Deployment::Cluster => (!is_partitioned && history.is_promoted_for(0, time)).then_some(2 * STEP),
+            Deployment::ByHand => history.is_promoted_for(0, time).then_some(10_000),
+        };
+        self.demotion = self.demotion.or(delay.map(|delay| time + delay));
+    }
+}

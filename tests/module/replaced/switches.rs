@@ -1,0 +1,160 @@
+//! A replica is promoted while its primary runs, or only just stands still. The old primary notices that by the Sentinels that
+//! reconnect, and its successor's margin covers the time until then.
+
+use super::support::{
+    NEVER, STALL, assert_outlasts, is_demoted, is_stop, last_grant, let_survey_pass, quarantine_length,
+    replicated, stall, until_primary_is_silent, until_stopped,
+};
+use crate::support::TIMEOUT;
+use crate::support::group::until_field;
+use crate::support::syncs::delay_full_syncs;
+use redislock_testkit::{SentinelGroup, Server, eventually, on_every_server, promote, report_retry};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+/// Runs a scene on a new group, and again if a Sentinel has stalled. That then does nothing for 30 seconds.
+fn without_tilt(start: impl Fn() -> SentinelGroup, scene: impl Fn(&SentinelGroup) -> Result<(), String>) {
+    eventually(10 * TIMEOUT, || {
+        let group = start();
+        let_survey_pass(&group.servers[0]);
+        let result = scene(&group);
+
+        if result.is_err() && group.sentinels.iter().any(|sentinel| sentinel.log().contains("+tilt")) {
+            report_retry("a Sentinel has stalled");
+            return false;
+        }
+
+        assert_eq!(result, Ok(()));
+        true
+    });
+}
+
+/// Checks that the old primary stops by itself, before Sentinel demotes it, and that its successor outlasts its grants.
+fn check_stop(group: &SentinelGroup) -> Result<(), String> {
+    let old = &group.servers[0];
+    let granted = last_grant(old, |reply| is_stop(reply) || is_demoted(reply));
+
+    if !old.log().contains("this primary is stopped") {
+        return Err("it has granted until its demotion".to_owned());
+    }
+    if last_grant(old, is_demoted).is_some() {
+        return Err("it has granted again".to_owned());
+    }
+
+    let successor = &group.servers[group.wait_for_successor(0, 1)];
+    assert_eq!(quarantine_length(successor), 50_000);
+    granted.into_iter().for_each(|granted| assert_outlasts(successor, granted));
+    Ok(())
+}
+
+/// Each long lease that it grants after the promotion is unknown to its successor.
+#[test]
+fn a_primary_stops_soon_after_a_plain_failover_also_if_one_sentinel_is_down() {
+    on_every_server(|version| {
+        for sentinels_down in [0, 1] {
+            without_tilt(
+                || SentinelGroup::start(&Server::builder(version), NEVER),
+                |group| {
+                    group.sentinels[..sentinels_down].iter().for_each(Server::kill9);
+                    group.begin_failover(1);
+                    check_stop(group)
+                },
+            );
+        }
+    });
+}
+
+#[test]
+fn a_primary_stops_after_a_failover_that_began_in_a_short_stall() {
+    on_every_server(|version| {
+        without_tilt(
+            || SentinelGroup::start(&Server::builder(version), NEVER),
+            |group| {
+                thread::scope(|scope| {
+                    scope.spawn(|| stall(&group.servers[0], Duration::from_millis(4_400)));
+                    sleep(Duration::from_secs(3));
+                    group.begin_failover(1);
+                });
+
+                check_stop(group)
+            },
+        );
+    });
+}
+
+/// A Sentinel's ping waits behind both commands, but the server has a tick between them.
+#[test]
+fn a_primary_stops_after_a_failover_that_slow_commands_have_caused() {
+    on_every_server(|version| {
+        without_tilt(
+            || SentinelGroup::start(&Server::builder(version), Duration::from_secs(2)),
+            |group| {
+                let mut slow = group.servers[0].connect();
+                let has_begun =
+                    || group.sentinels.iter().any(|sentinel| sentinel.log().contains("+elected-leader"));
+
+                eventually(3 * TIMEOUT, || {
+                    slow.run("DEBUG SLEEP 3.5").assert_ok();
+                    has_begun()
+                });
+
+                check_stop(group)
+            },
+        );
+    });
+}
+
+#[test]
+fn a_primary_that_is_paused_just_after_a_plain_failover_grants_nothing_when_it_wakes() {
+    on_every_server(|version| {
+        without_tilt(
+            || SentinelGroup::start_with(vec![Server::builder(version); 2], 3, NEVER),
+            |group| {
+                let old = &group.servers[0];
+                group.begin_failover(1);
+                until_field(old, "connected_slaves", "0");
+                let_survey_pass(old);
+
+                stall(old, STALL);
+                last_grant(old, is_demoted).map_or(Ok(()), |_| Err("it has granted".to_owned()))
+            },
+        );
+    });
+}
+
+#[test]
+fn a_partition_stops_a_primary_while_one_of_two_replicas_is_in_a_full_sync() {
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), NEVER);
+        let (primary, syncing) = (&group.servers[0], &group.servers[2]);
+        delay_full_syncs(primary);
+
+        // With its dump, the replica would resume the stream.
+        syncing.kill9();
+        _ = std::fs::remove_file(syncing.dir().join("dump.rdb"));
+        syncing.restart();
+
+        eventually(TIMEOUT, || {
+            primary.connect().run("INFO replication").text().contains("state=wait_bgsave")
+        });
+        until_field(primary, "lock_stopped", "0");
+
+        group.network.partition(&[0]);
+        until_stopped(primary);
+    });
+}
+
+/// Without writes, a primary sends only a ping every ten seconds.
+#[test]
+fn the_successor_of_a_quiet_primary_outlasts_ten_seconds_of_its_grants() {
+    on_every_server(|version| {
+        let settings = Server::builder(version).config("repl-ping-replica-period", 50);
+        let (old, [successor]) = replicated(&settings);
+
+        until_primary_is_silent(&successor);
+        promote(&successor);
+
+        old.connect().run("LOCK.ACQUIRE k anna 30000").int();
+        assert_outlasts(&successor, Instant::now() + Duration::from_secs(10));
+    });
+}
