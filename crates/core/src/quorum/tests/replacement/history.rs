@@ -63,9 +63,11 @@ impl History {
         let length = match fault {
             Fault::Stalls(2..) => between(dice, 2_000, 6_000),
             Fault::Failover if deployment == Deployment::ByHand || dice.one_in(2) => 0,
+            _ if dice.one_in(2) => between(dice, STEP, 20_000),
             _ => between(dice, STEP, 45_000),
         };
 
+        let switch = between(dice, STEP, 1_200);
         let mut history = Self {
             deployment,
             quarantine_time: dice.pick(&[15_000, 30_000, 60_000]),
@@ -76,7 +78,7 @@ impl History {
             length,
             promotion: None,
             reconfiguration: between(dice, STEP, 15_000),
-            switches: [between(dice, STEP, 1_500), between(dice, STEP, 1_500), between(dice, STEP, 15_000)],
+            switches: [switch + between(dice, 0, 300), switch, between(dice, switch, 15_000)],
             reconnection: between(dice, STEP, 3_000),
         };
 

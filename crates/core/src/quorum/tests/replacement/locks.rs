@@ -91,12 +91,16 @@ impl Lock {
     fn renew(&mut self, servers: &Servers, time: u64) {
         let is_refused = servers.old.is_some_and(|old| old.longest_renewal < self.ttl);
 
-        self.has_moved |= servers.is_demoted
+        let wants_to_move = servers.is_demoted
             || match self.habit {
                 Habit::Stays => false,
-                Habit::FollowsVoters => servers.do_voters_name_successor,
-                Habit::MovesWhenRefused => is_refused && servers.successor.is_some(),
+                Habit::FollowsVoters => true,
+                Habit::MovesWhenRefused => is_refused,
             };
+
+        // The rule protects only a holder that moves with a second left.
+        self.has_moved |=
+            wants_to_move && servers.do_voters_name_successor && self.held_until - time >= 1_000;
 
         let (server, promises) = match self.habit {
             _ if self.has_moved => (Server::Successor, servers.successor),

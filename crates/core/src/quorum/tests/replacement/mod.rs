@@ -93,11 +93,12 @@ fn run(history: &History, mut locks: Vec<Lock>, bug: Option<Bug>) -> Result<(), 
     }
 }
 
-/// A stall without a failover may refuse no renewal for 20 seconds after the last survey, and a series of short ones never.
+/// A stall without a failover may refuse no renewal for 20 seconds, less the time of two surveys. A series of short
+/// stalls may refuse none.
 fn must_renew(history: &History, time: u64) -> bool {
     match history.fault {
         _ if history.promotion.is_some() => false,
-        Fault::Stalls(1) => time <= history.begin + 20_000 - 5 * STEP,
+        Fault::Stalls(1) => time <= history.begin + 19_000,
         Fault::Stalls(_) => true,
         Fault::Partition | Fault::Crash | Fault::Failover => false,
     }

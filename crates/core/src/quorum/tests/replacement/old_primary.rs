@@ -75,7 +75,12 @@ impl<'a> OldPrimary<'a> {
         if self.history.fault == Fault::Crash && time == self.history.begin {
             self.crash();
         }
-        if !self.history.is_running(time) || self.is_demoted(time) {
+        if self.is_demoted(time) {
+            return;
+        }
+        if !self.history.is_running(time) {
+            // Nobody can demote a server that stands still.
+            self.demotion = self.demotion.map(|demotion| demotion + STEP);
             return;
         }
 
