@@ -2,32 +2,16 @@
 //! reconnect, and its successor's margin covers the time until then.
 
 use super::support::{
-    NEVER, STALL, assert_outlasts, is_demoted, is_stop, last_grant, let_survey_pass, quarantine_length,
-    replicated, stall, until_primary_is_silent, until_stopped,
+    NEVER, STALL, assert_outlasts, check_no_grant_until_demotion, is_demoted, is_stop, last_grant,
+    let_survey_pass, quarantine_length, replicated, stall, until_primary_is_silent, until_stopped,
+    without_tilt,
 };
 use crate::support::TIMEOUT;
 use crate::support::group::until_field;
 use crate::support::syncs::delay_full_syncs;
-use redislock_testkit::{SentinelGroup, Server, eventually, on_every_server, promote, report_retry};
+use redislock_testkit::{SentinelGroup, Server, eventually, on_every_server, promote};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
-
-/// Runs a scene on a new group, and again if a Sentinel has stalled. That then does nothing for 30 seconds.
-fn without_tilt(start: impl Fn() -> SentinelGroup, scene: impl Fn(&SentinelGroup) -> Result<(), String>) {
-    eventually(10 * TIMEOUT, || {
-        let group = start();
-        let_survey_pass(&group.servers[0]);
-        let result = scene(&group);
-
-        if result.is_err() && group.sentinels.iter().any(|sentinel| sentinel.log().contains("+tilt")) {
-            report_retry("a Sentinel has stalled");
-            return false;
-        }
-
-        assert_eq!(result, Ok(()));
-        true
-    });
-}
 
 /// Checks that the old primary stops by itself, before Sentinel demotes it, and that its successor outlasts its grants.
 fn check_stop(group: &SentinelGroup) -> Result<(), String> {
@@ -37,9 +21,7 @@ fn check_stop(group: &SentinelGroup) -> Result<(), String> {
     if !old.log().contains("this primary is stopped") {
         return Err("it has granted until its demotion".to_owned());
     }
-    if last_grant(old, is_demoted).is_some() {
-        return Err("it has granted again".to_owned());
-    }
+    check_no_grant_until_demotion(old)?;
 
     let successor = &group.servers[group.wait_for_successor(0, 1)];
     assert_eq!(quarantine_length(successor), 50_000);
@@ -116,7 +98,7 @@ fn a_primary_that_is_paused_just_after_a_plain_failover_grants_nothing_when_it_w
                 let_survey_pass(old);
 
                 stall(old, STALL);
-                last_grant(old, is_demoted).map_or(Ok(()), |_| Err("it has granted".to_owned()))
+                check_no_grant_until_demotion(old)
             },
         );
     });
