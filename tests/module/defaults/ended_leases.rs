@@ -2,6 +2,7 @@
 
 use super::entries::{ended_entries, until_written};
 use super::support::{assert_free, crash, owners, until_entries};
+use crate::hosting::full_memory::for_each;
 use crate::support::group::until_field;
 use crate::support::{TIMEOUT, let_tick_pass, pipeline, promote_without_quarantine, skip_quarantine, waiter};
 use redislock_testkit::{Proxy, Server, Version, cmd, eventually, follow, on_every_server, wait_in_sync};
@@ -331,5 +332,28 @@ fn a_lease_stays_ended_on_a_promoted_replica_that_has_restarted() {
         promote_without_quarantine(&replica);
         replica.reconfigure(|_| Server::builder(version));
         assert_stays_ended(&replica);
+    });
+}
+
+/// Erasing them takes several batches.
+#[test]
+fn later_snapshots_erase_the_entries_of_many_ended_leases() {
+    const COUNT: usize = 3_000;
+
+    on_every_server(|version| {
+        let server = Server::start(version);
+        let mut client = server.connect();
+
+        for_each(&mut client, COUNT, |number| format!("LOCK.ACQUIRE job{number} anna 600000"));
+        client.run("SAVE").assert_ok();
+        for_each(&mut client, COUNT, |number| format!("LOCK.RELEASE job{number} anna"));
+        eventually(TIMEOUT, || ended_entries(&server) == COUNT);
+
+        // A save in the same second as the one before does not count.
+        eventually(TIMEOUT, || {
+            client.run("SAVE").assert_ok();
+            let_second_pass();
+            ended_entries(&server) == 0
+        });
     });
 }

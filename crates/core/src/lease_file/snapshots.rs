@@ -10,6 +10,11 @@ use crate::lock::Lease;
 pub(super) struct Snapshots {
     saved: Snapshot,
     last: Snapshot,
+    /// The number of the last snapshot.
+    number: u32,
+    /// The numbers of the oldest and the newest snapshot that may be the saved one.
+    oldest_saved: u32,
+    newest_saved: u32,
 }
 
 /// Whether the last snapshot has become the dump.
@@ -23,17 +28,20 @@ pub enum LastSnapshot {
     Unknown,
 }
 
-/// Which of the two snapshots contain a lease that has ended.
+/// Which snapshots contain a lease that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dumped {
+    /// The number of the last snapshot before its end.
+    last: u32,
+    /// Whether the snapshot that was the saved one then contains it, too.
     in_saved: bool,
-    in_last: bool,
 }
 
 impl Snapshots {
     /// The server has loaded a dump with these leases.
-    pub(super) fn loaded(snapshot: Snapshot) -> Self {
-        Self { saved: snapshot, last: snapshot }
+    pub(super) fn loaded(&mut self, snapshot: Snapshot) {
+        self.saved = snapshot;
+        self.last = snapshot;
     }
 
     /// The last snapshot. It contains each running lease of the saved one, too.
@@ -49,26 +57,51 @@ impl Snapshots {
         self.last = snapshot;
     }
 
+    /// The snapshot that has just begun contains none of the leases that have ended.
+    pub(super) fn exclude_ended(&mut self, last: LastSnapshot) {
+        if last != LastSnapshot::NotSaved {
+            self.newest_saved = self.number;
+        }
+        if last == LastSnapshot::Saved {
+            self.oldest_saved = self.number;
+        }
+
+        self.number = self.number.saturating_add(1);
+    }
+
+    /// The snapshot that has just begun may contain any lease that has ended, and so may the saved one.
+    pub(super) fn include_ended(&mut self) {
+        self.newest_saved = self.number;
+    }
+
+    /// The dump is replaced by one that contains none of the leases that have ended.
+    pub(super) fn replace_dump(&mut self) {
+        self.number = self.number.saturating_add(1);
+        self.oldest_saved = self.number;
+        self.newest_saved = self.number;
+    }
+
     /// Which snapshots contain a lease that ends now; `None` if neither does.
     pub(super) fn containing(&self, lease: &Lease) -> Option<Dumped> {
         self.last
             .may_contain(lease)
-            .then(|| Dumped { in_saved: self.saved.may_contain(lease), in_last: true })
+            .then(|| Dumped { last: self.number, in_saved: self.saved.may_contain(lease) })
+    }
+
+    /// Whether the saved or the last snapshot may still contain a lease that has ended.
+    pub(super) fn may_contain(&self, Dumped { last, in_saved }: Dumped) -> bool {
+        let is_in_saved = self.oldest_saved <= last && (in_saved || last <= self.newest_saved);
+
+        is_in_saved || last == self.number
     }
 }
 
 impl Dumped {
     /// For the entries of the previous process, whose dump this one has loaded.
-    pub(super) const IN_BOTH: Self = Self { in_saved: true, in_last: true };
+    pub(super) const BEFORE_START: Self = Self { last: 0, in_saved: true };
 
-    /// The same after [`Snapshots::begin`]; `None` if no dump can contain the lease any more.
-    pub(super) fn after_next(self, last: LastSnapshot) -> Option<Self> {
-        let in_saved = match last {
-            LastSnapshot::Saved => self.in_last,
-            LastSnapshot::NotSaved => self.in_saved,
-            LastSnapshot::Unknown => self.in_last || self.in_saved,
-        };
-
-        in_saved.then_some(Self { in_saved, in_last: false })
+    /// The same for an entry that also stands for an earlier lease, which may be in the saved snapshot.
+    pub(super) fn with_earlier(self) -> Self {
+        Self { in_saved: true, ..self }
     }
 }
