@@ -1,10 +1,12 @@
 /* A disk that stalls, is slow or is full for the lease file: preloaded into servers by Builder::faulty_disk (src/disk.rs).
  *
  * Only the module writes with pwrite. While the server's folder has a file "frozen", that call and fdatasync block. While it has
- * a file "full", pwrite can't make a file longer. While it has a file "slow", both calls take longer. */
+ * a file "slow", both calls take longer. While it has a file "full", pwrite can use only the blocks that a file has, and fallocate
+ * fails. While it has a file "no-allocation", fallocate is not supported. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -18,11 +20,23 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
     struct stat file;
     wait_for_disk(5000);
 
-    if (access("full", F_OK) == 0 && fstat(fd, &file) == 0 && position + (off64_t)count > file.st_size) {
+    if (access("full", F_OK) == 0 && fstat(fd, &file) == 0 && position + (off64_t)count > file.st_blocks * 512) {
         errno = ENOSPC;
         return -1;
     }
     return syscall(SYS_pwrite64, fd, bytes, count, position);
+}
+
+int fallocate(int fd, int mode, off_t position, off_t length) {
+    if (access("no-allocation", F_OK) == 0) {
+        errno = EOPNOTSUPP;
+        return -1;
+    }
+    if (access("full", F_OK) == 0) {
+        errno = ENOSPC;
+        return -1;
+    }
+    return syscall(SYS_fallocate, fd, mode, position, length);
 }
 
 /* The next definition may be that of disk.c. */

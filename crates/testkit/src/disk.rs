@@ -12,8 +12,10 @@ pub(crate) const FAULTY_LIBRARY: &str = env!("REDISLOCK_FAULTY_DISK_LIBRARY");
 pub enum DiskFault {
     /// Writes of the lease file block, and so do syncs.
     Frozen,
-    /// The lease file can't grow.
+    /// The lease file can't grow beyond the space that is allocated for it.
     Full,
+    /// The file system can't allocate space ahead of a write.
+    NoAllocation,
     /// A write of the lease file takes 5 ms, and a sync of its content 300 ms.
     Slow,
 }
@@ -23,6 +25,7 @@ pub(crate) fn set_fault(dir: &Path, fault: DiskFault, is_on: bool) -> io::Result
     let flag = dir.join(match fault {
         DiskFault::Frozen => "frozen",
         DiskFault::Full => "full",
+        DiskFault::NoAllocation => "no-allocation",
         DiskFault::Slow => "slow",
     });
 

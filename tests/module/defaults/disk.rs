@@ -5,19 +5,111 @@ use super::support::{assert_grants, assert_pauses, crash, until_entries, until_l
 use crate::hosting::full_memory::for_each;
 use crate::support::group::until_field;
 use crate::support::{TIMEOUT, info_number, pipeline};
-use redislock_testkit::{DiskFault, Holder, Server, cmd, eventually, on_every_server};
+use redislock_testkit::{DiskFault, Holder, Server, Version, cmd, eventually, on_every_server};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
+
+/// How many bytes the module keeps allocated beyond the end of the file.
+const RESERVE: u64 = 1024 * 1024;
+
+/// The first byte that a full disk has no room for.
+fn allocated(server: &Server) -> u64 {
+    server.lease_file().metadata().unwrap().blocks() * 512
+}
+
+fn until_reserved(server: &Server) {
+    eventually(TIMEOUT, || allocated(server) >= server.lease_file().metadata().unwrap().len() + RESERVE);
+}
+
+/// Starts a server on a file system that can't allocate ahead.
+fn start_without_reserve(version: Version) -> Server {
+    let server = Server::builder(version).faulty_disk().start();
+
+    server.kill9();
+    fs::remove_file(server.lease_file()).unwrap();
+    server.set_disk_fault(DiskFault::NoAllocation, true);
+    server.restart();
+
+    server
+}
+
+/// Asks for a long lease whose entry is larger than the space that the file has. Returns its key.
+fn acquire_oversized(server: &Server) -> String {
+    let key = "k".repeat(usize::try_from(allocated(server)).unwrap());
+
+    cmd!(server.connect(), "LOCK.ACQUIRE", &key, "anna", 600_000).int();
+    key
+}
+
+fn acquire_many(server: &Server, prefix: &str, count: usize) {
+    for_each(&mut server.connect(), count, |number| format!("LOCK.ACQUIRE {prefix}{number} anna 600000"));
+}
+
+#[test]
+fn long_leases_outlast_a_crash_on_a_disk_that_another_program_has_filled() {
+    on_every_server(|version| {
+        let server = Server::builder(version).faulty_disk().start();
+        until_reserved(&server);
+        server.set_disk_fault(DiskFault::Full, true);
+
+        acquire_many(&server, "job", 500);
+        until_entries(&server, 500);
+        assert_eq!(server.info("lock_lease_file"), "ok");
+
+        crash(&server);
+        until_field(&server, "lock_held", "500");
+    });
+}
+
+#[test]
+fn the_reserve_follows_a_file_that_grows_or_is_cut_and_returns_after_a_full_disk() {
+    on_every_server(|version| {
+        let server = Server::builder(version).faulty_disk().start();
+
+        acquire_many(&server, "job", 3_000);
+        until_entries(&server, 3_000);
+        until_reserved(&server);
+
+        server.connect().run("FLUSHALL").assert_ok();
+        until_entries(&server, 0);
+        until_reserved(&server);
+
+        server.set_disk_fault(DiskFault::Full, true);
+        acquire_many(&server, "job", 3_000);
+        until_entries(&server, 3_000);
+
+        server.set_disk_fault(DiskFault::Full, false);
+        until_reserved(&server);
+    });
+}
+
+#[test]
+fn a_file_system_that_cannot_allocate_ahead_keeps_the_leases_without_a_reserve() {
+    on_every_server(|version| {
+        let server = start_without_reserve(version);
+
+        acquire_many(&server, "job", 500);
+        until_entries(&server, 500);
+        assert_eq!(server.info("lock_lease_file"), "ok");
+        assert!(allocated(&server) < RESERVE);
+
+        crash(&server);
+        until_field(&server, "lock_held", "500");
+    });
+}
 
 #[test]
 fn clients_are_served_and_memory_stays_bounded_while_the_disk_is_frozen_or_full() {
     on_every_server(|version| {
         for fault in [DiskFault::Frozen, DiskFault::Full] {
-            let server = Server::builder(version).faulty_disk().start();
+            let server = start_without_reserve(version);
             let mut client = server.connect();
             server.set_disk_fault(fault, true);
 
             // A main thread that waited for the disk would never reply.
-            pipeline(&mut client, &["LOCK.ACQUIRE k anna 600000", "SET other value", "GET other"]);
+            let key = acquire_oversized(&server);
+            pipeline(&mut client, &["SET other value", "GET other"]);
             until_field(&server, "lock_lease_file", "failing");
             until_logged(&server, "the lease file can't be written");
 
@@ -40,7 +132,7 @@ fn clients_are_served_and_memory_stays_bounded_while_the_disk_is_frozen_or_full(
 
             crash(&server);
             assert_pauses(&server);
-            assert_eq!(Holder::of(&mut server.connect(), "k").owner, b"anna");
+            assert_eq!(Holder::of(&mut server.connect(), &key).owner, b"anna");
         }
     });
 }
@@ -51,7 +143,7 @@ fn a_full_disk_still_takes_the_header() {
         let server = Server::builder(version).faulty_disk().start();
         server.set_disk_fault(DiskFault::Full, true);
 
-        server.connect().run("LOCK.ACQUIRE k anna 600000").int();
+        acquire_oversized(&server);
         crash(&server);
 
         assert_pauses(&server);
