@@ -29,7 +29,7 @@ pub enum Cause {
     Quarantine { remaining: Option<Duration> },
     /// The primary grants and renews nothing, because a replica may have replaced it.
     Stopped,
-    /// The primary grants and renews nothing, because it has too few or too many replicas for a majority.
+    /// The primary grants nothing, because it has too few or too many replicas. With too few, it renews nothing either.
     NoMajority,
     /// Too few replicas have acknowledged the grant.
     Unacknowledged,

@@ -18,5 +18,6 @@ mod replication;
 mod roles;
 mod skew;
 mod skipped_writes;
+mod surplus_replicas;
 mod sync_requests;
 mod syncs;

@@ -62,15 +62,14 @@ impl Shell {
     fn admits(&self, index: usize, command: Command) -> bool {
         let server = &self.group.servers[index];
         let has_majority = server.quorum.admit_reclaim().is_ok();
-        let trusts_its_record = server.quorum.admit(self.group.now_at(index)).is_ok();
+        let now = self.group.now_at(index);
 
         let is_admitted = match command {
             Command::Read | Command::Release => true,
             Command::Reclaim => has_majority,
             Command::Renew if self.flaw == Some(Flaw::RenewsInQuarantine) => has_majority,
-            Command::Acquire | Command::Wait | Command::Renew | Command::Upgrade | Command::Downgrade => {
-                trusts_its_record
-            }
+            Command::Renew | Command::Downgrade => server.quorum.admit_renewal(now).is_ok(),
+            Command::Acquire | Command::Wait | Command::Upgrade => server.quorum.admit(now).is_ok(),
         };
 
         server.is_serving() && is_admitted
