@@ -398,7 +398,7 @@ impl World {
         }
     }
 
-    /// The module's arguments for the members of a group. Without `quarantine-time`, a quarantine lasts for `max-ttl`.
+    /// The module's arguments for the members of a group. Without `quarantine-time`, a quarantine lasts for the short `max-ttl`.
     fn group_arguments(&self, replicas: usize, seed: u64) -> Vec<String> {
         let count = if self.has_setting { replicas } else { 0 };
         let max_ttl = self.max_ttl(seed);

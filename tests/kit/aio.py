@@ -47,7 +47,7 @@ async def info(port: int, field: str, section: str = "everything") -> str:
 @asynccontextmanager
 async def start(name: str, *options: str, module: Path | None = None, replicas: int = 0) -> AsyncIterator[int]:
     """Runs the server of this name with these further options and the setting `replicas`, and gives its port."""
-    settings = ["replicas", str(replicas), "max-ttl", "600000"] if replicas else []
+    settings = ["replicas", str(replicas), "max-ttl", "600000", "quarantine-time", "600000"] if replicas else []
 
     async with running(Server(name, *options, module=module or MODULE, settings=settings)) as server:
         yield server.port

@@ -21,7 +21,7 @@ from .resp import Connection, ServerError
 from .server import Server
 from .waiting import until
 
-SETTINGS = ("replicas", 1, "max-ttl", 3_600_000)
+SETTINGS = ("replicas", 1, "max-ttl", 3_600_000, "quarantine-time", 3_600_000)
 
 
 class Group:

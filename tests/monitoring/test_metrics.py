@@ -58,7 +58,7 @@ def quarrel(running: contextlib.ExitStack, server: Server) -> None:
 
 def start_pair(running: contextlib.ExitStack) -> list[str]:
     """Starts a primary and a replica with the setting `replicas`. Returns their addresses once the quarantine runs."""
-    settings = ["replicas", 1, "max-ttl", 600000]
+    settings = ["replicas", 1, "quarantine-time", 600000]
     primary = running.enter_context(Server(settings=settings))
     replica = running.enter_context(Server(settings=settings, config=f"replicaof 127.0.0.1 {primary.port}"))
     until(lambda: replica.info().get("lock_failover_ready") == "1", "the replica is in sync")

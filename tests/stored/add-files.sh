@@ -70,7 +70,8 @@ if [[ $keys != 0 ]]; then
     exit 1
 fi
 
-start --appendonly yes --appendfsync always --loadmodule "$module" max-ttl "$FIFTY_YEARS" quarantine yes
+start --appendonly yes --appendfsync always --loadmodule "$module" max-ttl "$FIFTY_YEARS" quarantine yes \
+    quarantine-time "$FIFTY_YEARS"
 until [[ -s appendonly.aof ]]; do sleep 0.1; done
 keep appendonly.aof quarantine.aof
 rewrite_aof

@@ -12,13 +12,15 @@ fn the_length_of_a_quarantine_follows_the_settings() {
             ("max-ttl 5000", "5000"),
             ("max-ttl 600000", "30000"),
             ("quarantine-time 90000", "90000"),
-            ("quarantine yes", "86400000"),
-            ("quarantine yes max-ttl 600000", "600000"),
+            ("quarantine yes max-ttl 5000", "5000"),
+            ("quarantine yes max-ttl 30000", "30000"),
+            ("quarantine yes quarantine-time 600000", "600000"),
             ("replicas 2", "30000"),
             ("replicas 2 quarantine yes", "30000"),
             ("replicas 2 quarantine no", "30000"),
-            ("replicas 2 max-ttl 600000", "600000"),
-            ("replicas 2 max-ttl 3600000", "3600000"),
+            ("replicas 2 max-ttl 5000", "5000"),
+            ("replicas 2 max-ttl 30000", "30000"),
+            ("replicas 2 max-ttl 86400000", "30000"),
             ("replicas 2 max-ttl 600000 quarantine-time 1000", "1000"),
             ("replicas 2 max-ttl 691200000 quarantine-time 30000", "30000"),
             ("replicas 2 max-ttl 691200000 quarantine-time 691200000", "691200000"),
@@ -42,55 +44,69 @@ fn a_wrong_value_of_quarantine_is_refused() {
     });
 }
 
-#[test]
-fn with_replicas_a_start_refuses_a_pause_above_an_hour_that_only_max_ttl_implies() {
-    on_every_server(|version| {
-        for max_ttl in ["3600001", "691200000"] {
-            let builder = Server::builder(version);
-            let mut builders = vec![builder.clone().module_args(["replicas", "2", "max-ttl", max_ttl])];
-            if version.has_config() {
-                builders.push(builder.config("lock.replicas", 2).config("lock.max-ttl", max_ttl));
-            }
+#[track_caller]
+fn assert_offers_both_times(message: &str) {
+    let offer = "set 'quarantine-time', too: to 30000 for short pauses, or to your longest TTL for the full guarantee";
 
-            for builder in builders {
-                let log = builder.try_start().unwrap_err();
-                assert!(log.contains("quarantine-time"), "{log}");
-            }
+    assert!(message.contains(offer), "{message}");
+}
+
+#[test]
+fn a_start_demands_quarantine_time_where_longer_leases_matter() {
+    on_every_server(|version| {
+        for arguments in [
+            "replicas 2 max-ttl 30001",
+            "replicas 2 max-ttl 3600000",
+            "replicas 2 max-ttl 691200000",
+            "quarantine yes",
+            "quarantine yes max-ttl 30001",
+        ] {
+            let builder = Server::builder(version).module_args(arguments.split(' '));
+
+            assert_offers_both_times(&builder.try_start().unwrap_err());
+        }
+
+        if version.has_config() {
+            let builder =
+                Server::builder(version).config("lock.replicas", 2).config("lock.max-ttl", 3_600_000);
+            assert_offers_both_times(&builder.clone().try_start().unwrap_err());
+
+            let server = builder.config("lock.quarantine-time", 30_000).start();
+            assert_eq!(server.info("lock_quarantine_time"), "30000");
         }
     });
 }
 
 #[test]
-fn with_replicas_config_set_refuses_a_pause_above_an_hour_that_only_max_ttl_implies() {
+fn config_set_demands_quarantine_time_where_longer_leases_matter() {
     on_every_server(|version| {
         if !version.has_config() {
             return;
         }
 
         for (arguments, change) in [
-            ("replicas 2", "lock.max-ttl 691200000"),
-            ("max-ttl 691200000", "lock.replicas 2"),
-            ("quarantine auto", "lock.replicas 2 lock.max-ttl 691200000"),
-            ("replicas 2 max-ttl 691200000 quarantine-time 30000", "lock.quarantine-time 0"),
+            ("replicas 2", "lock.max-ttl 3600000"),
+            ("max-ttl 3600000", "lock.replicas 2"),
+            ("quarantine auto", "lock.replicas 2 lock.max-ttl 3600000"),
+            ("quarantine auto", "lock.quarantine yes"),
+            ("quarantine yes max-ttl 30000", "lock.max-ttl 30001"),
+            ("replicas 2 quarantine yes", "lock.replicas 0"),
+            ("replicas 2 max-ttl 3600000 quarantine-time 30000", "lock.quarantine-time 0"),
         ] {
             let server = Server::builder(version).module_args(arguments.split(' ')).start();
             let mut client = server.connect();
             let settings = || {
-                ["replicas", "max-ttl", "quarantine-time"]
+                ["replicas", "max-ttl", "quarantine", "quarantine-time"]
                     .map(|name| cmd!(server.connect(), "CONFIG", "GET", format!("lock.{name}")))
             };
             let before = settings();
 
-            let refusal = client.run(&format!("CONFIG SET {change}"));
-            assert!(refusal.error().contains("quarantine-time"), "{change}: {refusal:?}");
+            assert_offers_both_times(client.run(&format!("CONFIG SET {change}")).error());
             assert_eq!(settings(), before, "{change}");
-
-            // A refused change must not count as "the user has set max-ttl", either.
-            client.run("CONFIG SET lock.retire no").assert_ok();
             assert_eq!(server.info("lock_quarantine_time"), "30000", "{change}");
 
             client
-                .run("CONFIG SET lock.replicas 2 lock.max-ttl 691200000 lock.quarantine-time 60000")
+                .run("CONFIG SET lock.replicas 2 lock.max-ttl 3600000 lock.quarantine-time 60000")
                 .assert_ok();
             assert_eq!(server.info("lock_quarantine_time"), "60000");
         }
@@ -128,7 +144,8 @@ fn quarantine_yes_recovers_long_leases_too() {
 #[test]
 fn the_first_quarantine_of_a_day_does_not_outlast_its_setting() {
     on_every_server(|version| {
-        let mut server = Server::builder(version).module_args(["quarantine", "yes"]).start();
+        let settings = ["quarantine", "yes", "quarantine-time", "86400000"];
+        let mut server = Server::builder(version).module_args(settings).start();
 
         server.reconfigure(|_| Server::builder(version));
         server.restart();
