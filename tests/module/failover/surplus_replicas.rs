@@ -121,6 +121,7 @@ fn a_holder_keeps_its_lock_if_the_primary_crashes_meanwhile() {
         for count in [1, 2] {
             let Crowded { group, surplus, token } = Crowded::start(version, count);
             let successor = &group.replicas[0];
+            assert_refuses_only_grants(&group.primary, token);
             group.wait_in_sync();
 
             group.freeze(true);
