@@ -60,6 +60,21 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    /// A request without a TTL and without options.
+    pub(crate) fn new(verb: Verb, keys: &[&str], owner: String) -> Self {
+        Self {
+            verb,
+            keys: keys.iter().map(|key| (*key).to_owned()).collect(),
+            owner,
+            ttl: 0,
+            mode: Mode::Exclusive,
+            permits: 1,
+            wait: None,
+            session: false,
+            reclaim: None,
+        }
+    }
+
     /// The command and its arguments. Empty for a disconnect.
     pub(crate) fn words(&self) -> Vec<String> {
         let several = self.keys.len() > 1;

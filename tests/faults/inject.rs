@@ -68,7 +68,8 @@ pub(crate) fn inject(stage: &Stage, fault: &Fault) {
         | Kind::FreezeServer
         | Kind::KillServer
         | Kind::RestartServer
-        | Kind::PlainFailover => {
+        | Kind::PlainFailover
+        | Kind::SlowPrimary => {
             inject_sentinel::inject(stage, stage.machines().expect("a fault of a machine"), fault);
         }
     }

@@ -8,18 +8,24 @@ use redislock_testkit::{SentinelGroup, Server};
 use crate::group::{field, is_primary, order};
 use crate::inject_group::{CALM, grants_locks, wait_for};
 use crate::plan::{Choice, Fault, Kind};
+use crate::slow;
 use crate::stage::Stage;
 
-/// After how long the Sentinels replace a silent primary. A primary does not stop after a shorter stall.
+/// After how long the Sentinels replace a silent primary. The module assumes that no failover is quicker.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(5);
 
-/// How long to wait for a failover and its quarantine. If they take longer, the run continues.
+/// The module assumes that no failover follows another within this time.
+const BETWEEN_FAILOVERS: Duration = Duration::from_secs(12);
+
+/// How long to wait for a failover and its quarantine, which has a margin of 20 s. If they take longer, the run continues.
 const RECOVERY: Duration = Duration::from_secs(45);
 
 /// Injects a fault, and returns when all servers run and follow one primary.
 pub(crate) fn inject(stage: &Stage, group: &SentinelGroup, fault: &Fault) {
-    let is_primary_hit = fault.kind == Kind::PlainFailover || fault.chance(Choice::HitsPrimary, 5, 6);
-    let machine = if is_primary_hit { stage.main() } else { (stage.main() + 1) % group.servers.len() };
+    let old_primary = stage.main();
+    let is_primary_hit = matches!(fault.kind, Kind::PlainFailover | Kind::SlowPrimary)
+        || fault.chance(Choice::HitsPrimary, 5, 6);
+    let machine = if is_primary_hit { old_primary } else { (old_primary + 1) % group.servers.len() };
     let injection = Injection { stage, group, fault, machine };
 
     match fault.kind {
@@ -28,12 +34,17 @@ pub(crate) fn inject(stage: &Stage, group: &SentinelGroup, fault: &Fault) {
         Kind::KillServer => injection.restart(Server::kill9),
         Kind::RestartServer => injection.restart(|server| _ = server.terminate()),
         Kind::PlainFailover => injection.plain_failover(),
+        Kind::SlowPrimary => injection.run_slow_commands(),
         other => unreachable!("{other:?} is no fault of a machine"),
     }
 
     // Two faults at once can give two holders, as when a primary restarts in a partition.
     wait_for(stage, Duration::MAX, || only_primary(group).is_some());
     stage.set_main(only_primary(group).unwrap_or_else(|| stage.main()));
+
+    if stage.main() != old_primary {
+        wait_for(stage, BETWEEN_FAILOVERS, || false);
+    }
 
     if fault.chance(Choice::AwaitsRecovery, 3, 4) {
         wait_for(stage, RECOVERY, || grants_locks(&group.servers[stage.main()]));
@@ -96,6 +107,19 @@ impl Injection<'_> {
         if order(sentinel, &["SENTINEL", "FAILOVER", "primary"]).is_some_and(|reply| !reply.is_error()) {
             wait_for(self.stage, RECOVERY, || self.others().any(is_primary));
         }
+    }
+
+    fn run_slow_commands(&self) {
+        let length = Duration::from_secs(3) + self.fault.lasts;
+
+        match self.fault.pick(Choice::SlowCommands, 3) {
+            0 => slow::back_to_back(self.server(), length),
+            1 => slow::series(self.server(), 3, length),
+            _ => slow::series(self.server(), 2, 2 * length),
+        }
+
+        // Sentinels that have agreed on a failover go on with it, although the primary answers again.
+        wait_for(self.stage, DOWN_AFTER, || self.others().any(is_primary));
     }
 
     /// Waits until a successor has granted locks for a moment, or for a random time that may end in the failover.

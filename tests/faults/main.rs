@@ -1,4 +1,5 @@
-//! Fault injection: clients use real servers under random faults, and a history checker verifies all replies.
+//! Fault injection: clients use real servers under random faults, and a history checker verifies all replies. In the
+//! worlds with [`twins`], no job may lose a lock that a plain `SET NX` keeps.
 //!
 //! Each deployment ("world") runs once with a fixed seed. `make faults` runs more seeds for a given time.
 
@@ -19,7 +20,9 @@ mod promises;
 mod receipts;
 mod recovery;
 mod run;
+mod slow;
 mod stage;
+mod twins;
 mod user;
 mod violation;
 mod world;
@@ -31,20 +34,32 @@ const SHORT: Duration = Duration::from_secs(5);
 const LONG: Duration = Duration::from_secs(10);
 
 macro_rules! worlds {
-    ($($name:ident $seed:literal)*) => {
-        mod worlds {$(
-            #[test]
-            fn $name() {
-                crate::run::check(&crate::world::$name(), $seed, crate::SHORT);
-            }
-        )*}
+    ($($name:ident $seed:literal)*; $($twins:ident $twins_seed:literal)*) => {
+        mod worlds {
+            $(
+                #[test]
+                fn $name() {
+                    crate::run::check(&crate::world::$name(), $seed, crate::SHORT);
+                }
+            )*
+            $(
+                #[test]
+                fn $twins() {
+                    crate::twins::check(&crate::twins::world::$twins(), $twins_seed);
+                }
+            )*
+        }
 
-        const WORLDS: &[fn() -> world::World] = &[$(world::$name),*];
+        /// The name of each world, and how to run it with a new seed.
+        const WORLDS: &[(&str, fn(u64))] = &[
+            $((stringify!($name), |seed| run::check(&world::$name(), seed, LONG)),)*
+            $((stringify!($twins), |seed| twins::check(&twins::world::$twins(), seed)),)*
+        ];
     };
 }
 
 // The seed also selects the server version. Seed 95 begins with the `Newcomer` fault, and
-// seed 17 with a promotion during a partition.
+// seed 17 with a promotion during a partition. The seeds with twins select each world's first fault.
 worlds! {
     one_server_that_lasts 1
     one_server_that_syncs 2
@@ -66,7 +81,12 @@ worlds! {
     replicas_four_without_a_common_clock 12
     replicas_under_sentinel 13
     replicas_in_a_cluster 14
-    long_leases_in_a_switch 17
+    long_leases_in_a_switch 17;
+
+    twins_without_failover 0
+    twins_under_sentinel 33
+    twins_under_default_sentinel 0
+    twins_in_a_default_cluster 0
 }
 
 fn number(variable: &str) -> Option<u64> {
@@ -82,12 +102,11 @@ fn new_seeds() {
     let first = number("SEED").unwrap_or(now % 1_000_000);
     let end = Instant::now() + Duration::from_secs(60 * number("MINUTES").unwrap_or(0));
     let wanted = std::env::var("WORLD").unwrap_or_default();
-    let worlds: Vec<_> =
-        WORLDS.iter().map(|world| world()).filter(|world| world.name.contains(&wanted)).collect();
+    let worlds: Vec<_> = WORLDS.iter().filter(|(name, _)| name.contains(&wanted)).collect();
     assert!(!worlds.is_empty(), "no world is called {wanted:?}");
     for seed in first.. {
-        for world in &worlds {
-            run::check(world, seed, LONG);
+        for (_, check) in &worlds {
+            check(seed);
         }
         if Instant::now() > end {
             return;

@@ -84,6 +84,8 @@ pub(crate) enum Kind {
     RestartServer,
     /// SENTINEL FAILOVER, of which the old primary learns nothing for ten seconds.
     PlainFailover,
+    /// The primary under Sentinel runs slow commands for seconds.
+    SlowPrimary,
 }
 
 impl Kind {
@@ -138,6 +140,7 @@ pub(crate) enum Choice {
     AwaitsRecovery,
     HitsPrimary,
     OutlastsFailover,
+    SlowCommands,
 }
 
 impl Choice {
@@ -156,7 +159,10 @@ impl Choice {
             | Self::MigrationTarget
             | Self::RestartedMember
             | Self::OutlastsFailover => 2,
-            Self::ClockStepDirection | Self::LaggingReplicas | Self::NewcomerSyncsLate => 3,
+            Self::ClockStepDirection
+            | Self::LaggingReplicas
+            | Self::NewcomerSyncsLate
+            | Self::SlowCommands => 3,
             Self::ReplicasFollowEarly | Self::PrimaryCrashes => 4,
             Self::AwaitsRecovery => 5,
         }

@@ -137,7 +137,7 @@ fn shrink(world: &World, seed: u64, length: Duration, mut plan: Vec<Fault>) -> V
 }
 
 /// Consecutive seeds rotate through the selected servers.
-fn version_for(seed: u64) -> Version {
+pub(crate) fn version_for(seed: u64) -> Version {
     let versions = Version::selected();
 
     versions[usize::try_from(seed % versions.len() as u64).expect("few versions")]

@@ -41,7 +41,7 @@ pub(crate) struct Stage {
     /// Serializes changes of the main server's `maxmemory-policy`.
     policy: Mutex<()>,
     began: Instant,
-    length: Duration,
+    length: Mutex<Duration>,
     /// The server of each key, as learned from MOVED. Other keys go to `main`.
     homes: Mutex<HashMap<String, usize>>,
     main: Mutex<usize>,
@@ -55,6 +55,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Stage {
     pub(crate) fn new(servers: Servers, clocks: Vec<Clock>, max_ttl: u64, length: Duration) -> Self {
         let (links, policy, homes, main, log) = Default::default();
+        let length = Mutex::new(length);
         let mut stage =
             Self { servers, links, clocks, max_ttl, policy, began: Instant::now(), length, homes, main, log };
         stage.links = stage.servers().iter().map(|server| Proxy::new(server.addr())).collect();
@@ -101,12 +102,21 @@ impl Stage {
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.now() >= self.length
+        self.time_left().is_zero()
+    }
+
+    /// Ends the run before its time.
+    pub(crate) fn end(&self) {
+        *locked(&self.length) = self.now();
+    }
+
+    fn time_left(&self) -> Duration {
+        locked(&self.length).saturating_sub(self.now())
     }
 
     /// Caps a WAIT, in milliseconds, so that it ends soon after the run.
     pub(crate) fn wait(&self, wanted: u64) -> u64 {
-        let left = self.length.saturating_sub(self.now()) + Duration::from_millis(500);
+        let left = self.time_left() + Duration::from_millis(500);
         wanted.min(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
     }
 
@@ -162,7 +172,7 @@ impl Stage {
             inject(self, fault);
             self.note(format!("{:?}: over", fault.kind));
 
-            thread::sleep(calm.min(self.length.saturating_sub(self.now())));
+            thread::sleep(calm.min(self.time_left()));
         }
     }
 

@@ -149,18 +149,7 @@ impl<'s> User<'s> {
     }
 
     fn request(&self, verb: Verb, keys: &[&str]) -> Request {
-        let (keys, owner) = (keys.iter().map(|key| (*key).to_owned()).collect(), self.name());
-        Request {
-            verb,
-            keys,
-            owner,
-            ttl: 0,
-            mode: Mode::Exclusive,
-            permits: 1,
-            wait: None,
-            session: false,
-            reclaim: None,
-        }
+        Request::new(verb, keys, self.name())
     }
 
     fn name(&self) -> String {
@@ -225,6 +214,8 @@ impl<'s> User<'s> {
 
     /// Takes up to three actions under the lock that `take` was granted, and usually releases it.
     fn hold(&mut self, take: &Request) {
+        let grantor = self.member;
+
         // After a blocking wait, the client doesn't know when its lease began, so it renews first.
         if take.wait.is_some() && !self.uses_mailbox(take) && !self.renew(take, take.ttl) {
             return;
@@ -233,7 +224,7 @@ impl<'s> User<'s> {
         let mut holds = 1;
         for _ in 0..self.rng.u8(..4) {
             let action = draw(&mut self.rng, &ACTIONS);
-            if !self.act(action, take, &mut holds) {
+            if !self.act(action, take, &mut holds) || self.has_left_machine(grantor) {
                 return;
             }
         }
@@ -287,6 +278,10 @@ impl<'s> User<'s> {
 
     /// Sends a renewal or reentry, and retries once if the reply is lost. Returns whether the user still holds the lock.
     fn holds_on(&mut self, request: Request) -> bool {
+        if self.stage.machines().is_some() {
+            return matches!(self.ask(request), Some(Outcome::Held(_)));
+        }
+
         // In a group, retry on other members to find the new primary, as real clients do.
         if self.stage.is_group() {
             let is_answer = |outcome: &Outcome| !matches!(outcome, Outcome::Lost | Outcome::Error);
@@ -424,12 +419,21 @@ impl<'s> User<'s> {
         }
     }
 
-    /// On three machines, every second user asks a Sentinel for the primary. The others keep their server until it fails.
-    fn follow_sentinel(&mut self) {
-        let Some(group) = self.stage.machines().filter(|_| self.index.is_multiple_of(2)) else { return };
-        let asked = self.index % group.sentinels.len();
+    /// Whether the user has gone on to another of three machines.
+    ///
+    /// Without `replicas`, a successor renews every lease on record, and the old primary grants until a moment after the
+    /// Sentinels have switched. So a holder may take its lease only to a server that a Sentinel names, and only with a second
+    /// left. Most leases of ordinary users are shorter, so only [keepers](keeper) move theirs.
+    fn has_left_machine(&self, member: usize) -> bool {
+        self.stage.machines().is_some() && self.member != member
+    }
 
-        self.member = group.primary_according_to(asked).unwrap_or(self.member);
+    /// On three machines, goes to the primary that a random Sentinel names, or to `fallback` if it does not answer.
+    fn follow_sentinel(&mut self, fallback: usize) {
+        let Some(group) = self.stage.machines() else { return };
+        let asked = self.rng.usize(..group.sentinels.len());
+
+        self.member = group.primary_according_to(asked).unwrap_or(fallback);
     }
 
     /// Disconnects, and records that for `keys`, which the user may still hold.

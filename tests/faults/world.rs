@@ -157,7 +157,17 @@ pub(crate) fn default_settings_under_sentinel() -> World {
         settings: |builder| {
             builder.save().module_args(["quarantine-time".to_owned(), QUARANTINE_TIME.to_string()])
         },
-        kinds: &[IsolateMachine, FreezeServer, KillServer, RestartServer, PlainFailover, Cut, Slow, HalfOpen],
+        kinds: &[
+            IsolateMachine,
+            FreezeServer,
+            KillServer,
+            RestartServer,
+            PlainFailover,
+            SlowPrimary,
+            Cut,
+            Slow,
+            HalfOpen,
+        ],
         has_setting: false,
         ..replicas_promoted_by_hand()
     }

@@ -15,11 +15,16 @@ const PAIR: [&str; 2] = ["{q}x", "{q}y"];
 /// How many of its expired leases a faulty keeper reclaims.
 const REMEMBERED: usize = 3;
 
+/// How much must be left of a lease that moves to another machine: see [`User::has_left_machine`].
+const LEFT_TO_MOVE: Duration = Duration::from_secs(1);
+
 /// A lease, as its holder knows it.
 struct Lease {
     take: Request,
     token: i64,
     deadline: At,
+    /// The member that has granted it, or renewed it last.
+    member: usize,
 }
 
 impl Lease {
@@ -81,7 +86,7 @@ impl<'s> Keeper<'s> {
         let sent = self.user.events[first..].iter().find(|event| event.request.takes())?.sent;
         self.leave_receipt(&take, sent);
 
-        Some(Lease { deadline: sent + Duration::from_millis(take.ttl), take, token })
+        Some(Lease { deadline: sent + Duration::from_millis(take.ttl), take, token, member })
     }
 
     fn next_request(&mut self) -> Request {
@@ -114,7 +119,11 @@ impl<'s> Keeper<'s> {
 
         while stage.now() < end && !stage.is_over() {
             self.user.pause(50, 300);
-            self.user.follow_sentinel();
+
+            // Every second keeper asks a Sentinel before each renewal. The others keep their server until it fails.
+            if self.user.index.is_multiple_of(2) {
+                self.user.follow_sentinel(lease.member);
+            }
 
             let holds = if is_fixed { stage.now() < lease.deadline } else { self.renew(&mut lease) };
             if !holds {
@@ -133,6 +142,12 @@ impl<'s> Keeper<'s> {
     /// Renews until a server answers, or the lease is over. Returns whether it still holds.
     fn renew(&mut self, lease: &mut Lease) -> bool {
         while self.user.stage.now() < lease.deadline && !self.user.stage.is_over() {
+            if self.user.has_left_machine(lease.member)
+                && lease.deadline < self.user.stage.now() + LEFT_TO_MOVE
+            {
+                return false;
+            }
+
             let member = self.user.member;
             let mut outcome = self.ask_in_time(lease.renewal(), lease.deadline);
 
@@ -145,11 +160,12 @@ impl<'s> Keeper<'s> {
                 Some(Outcome::Held(_)) => {
                     let sent = self.last_event().sent;
                     lease.deadline = sent + Duration::from_millis(lease.take.ttl);
+                    lease.member = member;
                     self.leave_receipt(&lease.take, sent);
                     return true;
                 }
                 Some(Outcome::No) => return false,
-                _ => {}
+                _ => self.user.follow_sentinel(lease.member),
             }
         }
 
