@@ -58,6 +58,7 @@ async fn a_late_renewal_counts_from_its_request() {
     delay_replies(&proxies, DELAY);
     eventually(PATIENCE, || valid_until() > first_end + SHORT_TTL / 6);
 
+    assert!(guard.is_held());
     assert!(guard.validity() <= SHORT_TTL - DELAY);
 }
 
