@@ -17,6 +17,10 @@ pub(crate) const UNACKNOWLEDGED: &str = "acknowledged by";
 /// What a server's reply becomes if it shows that the module is missing.
 const NO_MODULE: &str = "ERR the module redislock is not loaded";
 
+/// With these words, a server's error goes on to advise a command that this library sends by itself, where that is safe.
+const ADVICE_ON_OWN_COMMANDS: [&str; 3] =
+    [": create one with LOCK.NEXT", ": send LOCK.NEXT", ". If the conditions under RECLAIM"];
+
 /// An error that needs a reaction of its own.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,9 +31,9 @@ pub enum Cause {
     TryAgain,
     /// The node may have lost locks, so it grants none for the `remaining` time.
     Quarantine { remaining: Option<Duration> },
-    /// The primary grants and renews nothing, because a replica may have replaced it.
+    /// The primary makes no new holders, and may refuse renewals, because a replica may have replaced it.
     Stopped,
-    /// The primary grants and renews nothing, because it has too few or too many replicas for a majority.
+    /// The primary has too few or too many replicas, so it grants nothing. With too few, it renews nothing either.
     NoMajority,
     /// Too few replicas have acknowledged the grant.
     Unacknowledged,
@@ -63,7 +67,7 @@ impl Vote {
             },
             "QUEUEFULL" | "QUARANTINE" | "UNBLOCKED" | "LOADING" | "READONLY" | "MASTERDOWN"
             | "NOREPLICAS" | "MISCONF" | "OOM" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" | "BUSY"
-            | "NOMAILBOX" => Self::Unreachable(error),
+            | "NOMAILBOX" => Self::Unreachable(without_advice_on_own_commands(error)),
             "ERR" if details.starts_with("max number of clients") => Self::Unreachable(error),
             "ERR" if shows_missing_module(details) => Self::Rejected(NO_MODULE.to_owned()),
             "NOAUTH" => Self::Rejected(
@@ -108,6 +112,15 @@ impl Vote {
     }
 }
 
+/// That advice is for people who send the commands themselves. An application could do nothing with it.
+fn without_advice_on_own_commands(mut error: String) -> String {
+    if let Some(start) = ADVICE_ON_OWN_COMMANDS.iter().find_map(|advice| error.find(advice)) {
+        error.truncate(start);
+    }
+
+    error
+}
+
 /// Such a server only says that it does not know the command, or the type that SCAN asks for.
 fn shows_missing_module(details: &str) -> bool {
     let is_unknown_command = details.starts_with("unknown command") && details.contains("LOCK.");
@@ -127,6 +140,20 @@ mod tests {
         assert_eq!(cause("DEADLOCK a waits for b"), Some(Cause::Deadlock));
         assert_eq!(cause("NOPERM no access to the key DEADLOCK"), None);
         assert_eq!(Vote::mailbox_ended().cause(), Some(Cause::MailboxEnded));
+    }
+
+    #[test]
+    fn an_error_keeps_its_reason_but_not_its_advice_on_a_command_of_this_library() {
+        for (reason, advice) in [
+            ("NOMAILBOX this server has no such mailbox for this user", ": create one with LOCK.NEXT NEW 0"),
+            (
+                "QUEUEFULL this mailbox has 9 unacknowledged outcomes",
+                ": send LOCK.NEXT with the cursor of its last reply",
+            ),
+            ("NOREPLICAS not enough replicas are acknowledging writes. Retry, and check INFO lock", ""),
+        ] {
+            assert_eq!(Vote::from_error(format!("{reason}{advice}")), Vote::Unreachable(reason.into()));
+        }
     }
 
     #[test]
