@@ -5,7 +5,7 @@ use redislock_testkit::{Server, Version};
 use crate::support::*;
 
 const SECRET: &str = "hunter2";
-const HINT: &str = "quotes and stray spaces";
+const HINT: &str = "the likely cause";
 
 /// The locker and the doctor each open their own connections.
 const SUBCOMMANDS: [&str; 3] = ["exec -n -k k true", "list", "doctor"];
@@ -38,14 +38,33 @@ fn a_refused_password_with_quotes_or_a_stray_space_gets_a_hint() {
     let server = settings().requires_password(SECRET).start();
     assert_eq!(log_in(SECRET, "list", &server), (0, String::new()));
 
-    for content in ["\"hunter2\"", "'hunter2'", "hunter2 ", " hunter2", "hunter2\t"] {
+    for (content, cause) in [
+        ("\"hunter2\"", "a quote"),
+        ("'hunter2'", "a quote"),
+        ("hunter2 ", "ends with a space"),
+        (" hunter2", "begins with a space"),
+        ("hunter2\t", "ends with a space or a tab"),
+    ] {
         for subcommand in SUBCOMMANDS {
             let (status, messages) = log_in(content, subcommand, &server);
 
             assert_eq!(status, if subcommand == "doctor" { 69 } else { 64 }, "{messages}");
             assert!(messages.contains("WRONGPASS") && messages.contains(HINT), "{content:?}: {messages}");
+            assert!(messages.contains(cause), "{content:?}: {messages}");
         }
     }
+}
+
+#[test]
+fn blank_lines_around_a_password_are_left_out_but_a_second_line_of_text_is_refused() {
+    let server = settings().requires_password(SECRET).start();
+
+    for content in ["hunter2\n   ", "hunter2\r\n \t\r", "\n \nhunter2"] {
+        assert_eq!(log_in(content, "list", &server), (0, String::new()), "{content:?}");
+    }
+
+    let (status, messages) = log_in("hunter2\n  x", "list", &server);
+    assert!(status == 64 && messages.contains("one line of text"), "{status} {messages}");
 }
 
 #[test]

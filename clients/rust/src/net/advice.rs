@@ -14,8 +14,7 @@ const CERTIFICATE_ADVICE: &str = "The certificates of the server and of the clie
 
 pub(super) const REFUSED_CERTIFICATE: &str = "a certificate is missing or refused";
 
-const PASSWORD_ADVICE: &str =
-    "The password is used exactly as it is given, so check it for quotes and stray spaces";
+const PASSWORD_ADVICE: &str = "That is the likely cause, since a password is used exactly as it is given";
 
 /// Returns the error to show for a connection with this login. Most errors stay as they are. A refused
 /// certificate gets the kind [`ErrorKind::InvalidClientConfig`].
@@ -25,8 +24,10 @@ pub fn explain_connection_error(error: RedisError, login: &RedisConnectionInfo) 
             return make_extension_error(code.to_owned(), Some(without_arguments.to_owned()));
         }
 
-        if code == "WRONGPASS" && login.password().is_some_and(has_stray_characters) {
-            let detail = format!("{}. {PASSWORD_ADVICE}", detail.trim_end_matches('.'));
+        if code == "WRONGPASS"
+            && let Some(stray) = login.password().and_then(describe_stray_character)
+        {
+            let detail = format!("{}. The password {stray}. {PASSWORD_ADVICE}", detail.trim_end_matches('.'));
             return make_extension_error(code.to_owned(), Some(detail));
         }
     }
@@ -85,8 +86,18 @@ fn is_about_certificates(error: &rustls::Error) -> bool {
 }
 
 /// Such characters may belong to the password, so they are never removed.
-fn has_stray_characters(password: &str) -> bool {
-    let is_stray = |character: char| character.is_whitespace() || "\"'“”‘’".contains(character);
+fn describe_stray_character(password: &str) -> Option<&'static str> {
+    let is_quote = |character: char| "\"'“”‘’".contains(character);
 
-    password.starts_with(is_stray) || password.ends_with(is_stray)
+    if password.ends_with(['\r', '\n']) {
+        Some("ends with a line break")
+    } else if password.ends_with(char::is_whitespace) {
+        Some("ends with a space or a tab")
+    } else if password.starts_with(char::is_whitespace) {
+        Some("begins with a space or a tab")
+    } else if password.starts_with(is_quote) || password.ends_with(is_quote) {
+        Some("begins or ends with a quote")
+    } else {
+        None
+    }
 }
