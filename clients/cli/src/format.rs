@@ -1,4 +1,4 @@
-//! Formats keys, owners and durations for the output.
+//! Formats keys, owners, hosts and durations for the output.
 
 use std::time::Duration;
 
@@ -24,6 +24,11 @@ pub(crate) fn owner_and_label(full_owner: &[u8]) -> [String; 2] {
     let shown_label = Owner::new(full_owner).map(|owner| label(owner.label())).unwrap_or_default();
 
     [owner(without_label(full_owner)), shown_label]
+}
+
+/// Puts an IPv6 address in brackets, so that a port can follow.
+pub(crate) fn url_host(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
 /// An exact duration, such as `3m 20s 15ms`.

@@ -12,6 +12,9 @@ use crate::locker::Locker;
 use crate::owner::{Owner, Parts};
 use crate::server::Server;
 
+/// A wait with more time left has no limit. Some clients ask for a century, or for the highest number, to express that.
+const LONGEST_LIMITED_WAIT: Duration = Duration::from_hours(10 * 365 * 24);
+
 /// The state of one lock at one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -71,7 +74,7 @@ pub struct WaiterInfo {
     pub mode: String,
     /// The time since the request began to wait.
     pub waited: Duration,
-    /// The remaining time of the wait, or `None` if it has no limit.
+    /// The remaining time of the wait, or `None` if it has no limit. More than ten years count as no limit.
     pub timeout: Option<Duration>,
     /// The id of its connection, for CLIENT LIST; `None` when it is not known.
     pub client: Option<u64>,
@@ -375,6 +378,7 @@ impl FromRedisValue for WaiterInfo {
     fn from_redis_value(map: Value) -> Result<Self, ParsingError> {
         let owner: Vec<u8> = field(&map, "owner")?;
         let parts = Parts::of(&owner);
+        let timeout = u64::try_from(field::<i64>(&map, "timeout")?).ok().map(Duration::from_millis);
 
         Ok(Self {
             label: parts.label.to_owned(),
@@ -383,7 +387,7 @@ impl FromRedisValue for WaiterInfo {
             owner,
             mode: field(&map, "mode")?,
             waited: Duration::from_millis(field(&map, "waited")?),
-            timeout: u64::try_from(field::<i64>(&map, "timeout")?).ok().map(Duration::from_millis),
+            timeout: timeout.filter(|timeout| *timeout <= LONGEST_LIMITED_WAIT),
             client: field(&map, "client").ok().filter(|id| *id != 0),
             permits: field(&map, "permits").unwrap_or(1),
         })

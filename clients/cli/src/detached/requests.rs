@@ -65,6 +65,10 @@ impl NodeFailure {
         self.failure.code
     }
 
+    pub(super) fn may_be_wrong_node(&self) -> bool {
+        self.failure.may_be_wrong_node
+    }
+
     pub(super) fn is_transient(&self) -> bool {
         self.failure.code == UNAVAILABLE && self.cause != Cause::Ambiguous
     }

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use crate::format::url_host;
+
 /// Major, minor and patch.
 pub(super) type Version = [u32; 3];
 
@@ -30,6 +32,10 @@ pub(super) struct Facts {
     pub(super) users: Vec<String>,
     /// The reply to CLUSTER NODES. It is empty outside of a cluster.
     pub(super) cluster_nodes: String,
+    /// Whether a Sentinel may watch it, even if no `--node` names that Sentinel.
+    pub(super) may_have_sentinels: bool,
+    /// Its replicas, as each Sentinel or its cluster has them on record. Unlike INFO, these lists include absent ones.
+    pub(super) replica_records: Vec<Vec<KnownReplica>>,
     /// The ACL categories, such as `@write`, of each command that `access.rs` checks and that the server has.
     pub(super) categories: HashMap<String, Vec<String>>,
     pub(super) clock: Option<Clock>,
@@ -59,6 +65,15 @@ pub(super) struct Clock {
     pub(super) error: i64,
 }
 
+/// A replica that a Sentinel or a cluster has on record.
+#[derive(Clone, Debug)]
+pub(super) struct KnownReplica {
+    /// Its host and port, or its id if a cluster knows no address.
+    pub(super) name: String,
+    /// Whether it does not answer, or has no link to its primary.
+    pub(super) seems_down: bool,
+}
+
 /// A replica's connection, as the INFO of its primary shows it.
 pub(super) struct ReplicaLink<'a> {
     pub(super) host: &'a str,
@@ -82,6 +97,10 @@ impl<'a> ReplicaLink<'a> {
             port: field("port")?.parse().ok()?,
             is_online: field("state") == Some("online") && lag < Self::UNRESPONSIVE_LAG,
         })
+    }
+
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", url_host(self.host), self.port)
     }
 }
 

@@ -111,17 +111,35 @@ fn too_few_replicas(server: &Facts) -> Option<Finding> {
 
 /// The command is only in the text, so that no script runs it. Only the operator knows whether a replica was promoted.
 fn stopped(server: &Facts) -> Option<Finding> {
-    (server.info("lock_stopped") == "1").then(|| {
-        let why = format!(
-            "This primary has lost contact with its group, has stalled, or has restarted, so a replica may be the primary \
-             by now. Grants and renewals get NOREPLICAS until its replicas are back. Only if its replicas and Sentinels \
-             are down for good, end the stop with `{}`. If one of those replicas was promoted, that command gives locks \
-             two holders. {LOST_SERVERS}",
-            server.cli_command(&["LOCK.QUARANTINE", "END"])
-        );
+    if server.info("lock_stopped") != "1" {
+        return None;
+    }
 
-        server.finding("stopped", "this primary has stopped, because it may have been replaced", why, Vec::new())
-    })
+    let (refused, consequence) = if server.info("lock_renewing") == "1" {
+        (
+            "new holders",
+            "Requests for new locks get NOREPLICAS. Holders can still renew a lease of 30 seconds, but not for long if the \
+             stop lasts. A longer lease may be refused already.",
+        )
+    } else {
+        (
+            "new holders and renewals",
+            "Grants and renewals get NOREPLICAS, so holders lose their locks within one TTL, unless they find a new \
+             primary.",
+        )
+    };
+
+    let problem =
+        format!("this primary has stopped, because it may have been replaced: it refuses {refused}");
+    let why = format!(
+        "This primary has lost contact with its group, has stalled, or has restarted, so a replica may be the primary by \
+         now. {consequence} The stop ends when all replicas acknowledge writes again, or when the Sentinels or the cluster \
+         have had time to demote this server. Only if its replicas and Sentinels are down for good, end the stop with \
+         `{}`. If one of those replicas was promoted, that command gives locks two holders. {LOST_SERVERS}",
+        server.cli_command(&["LOCK.QUARANTINE", "END"])
+    );
+
+    Some(server.finding("stopped", problem, why, Vec::new()))
 }
 
 /// There is no command to paste, since only the operator knows whether a client can still hold a lock.
@@ -139,15 +157,15 @@ fn in_quarantine(server: &Facts) -> Option<Finding> {
     })
 }
 
-/// There is no command to paste, since a higher `max-ttl` can lengthen the quarantine.
+/// There is no command to paste, since a higher `max-ttl` can need a choice of `quarantine-time`.
 fn ttl_above_max(server: &Facts, usage: &Usage) -> Option<Finding> {
     let longest = Duration::from_millis(server.setting_number("lock.max-ttl")?);
 
     (longest < usage.ttl).then(|| {
         let [longest, ttl] = [longest, usage.ttl].map(humantime::format_duration);
         let why = "The server refuses every request with that TTL. If your applications use a shorter one, name it \
-                   with --ttl. Otherwise raise max-ttl, which is in milliseconds, on all servers. Unless \
-                   quarantine-time is set, that can also lengthen a quarantine.";
+                   with --ttl. Otherwise raise max-ttl, which is in milliseconds, on all servers. With `replicas` \
+                   or `quarantine yes`, set quarantine-time first if max-ttl will be above 30000.";
         server.finding("max-ttl", format!("max-ttl is {longest}, and the ttl is {ttl}"), why, Vec::new())
     })
 }

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use super::detection::{ADVISED_TIMEOUT, too_slow};
 use super::discovery::Target;
-use super::facts::Facts;
+use super::facts::{Facts, KnownReplica};
 use super::failover;
 use super::finding::{Finding, LOST_SERVERS, Severity, redis_cli};
 use super::usage::Usage;
 use crate::client::redis::{RedisResult, cmd, from_redis_value};
+use crate::format::url_host;
 use crate::query::Fields;
 
 /// What one Sentinel says about the group that it monitors.
 pub(super) struct Sentinel {
     /// The position of the `--node` that names it.
-    node: usize,
+    pub(super) node: usize,
     name: String,
     /// The options with which `redis-cli` reaches it.
     pub(super) cli_options: Vec<String>,
@@ -25,6 +26,8 @@ pub(super) struct Sentinel {
     no_quorum: Option<String>,
     /// Its reply to SENTINEL MASTER.
     primary: Fields,
+    /// `None` if the user may not send SENTINEL REPLICAS.
+    pub(super) replicas: Option<Vec<KnownReplica>>,
 }
 
 impl Sentinel {
@@ -48,6 +51,7 @@ impl Sentinel {
             Err(error) => return Err(error),
         };
         let primary = from_redis_value(send("MASTER").await?)?;
+        let replicas: Option<Vec<Fields>> = send("REPLICAS").await.ok().map(from_redis_value).transpose()?;
 
         Ok(Self {
             node,
@@ -57,6 +61,7 @@ impl Sentinel {
             service: service.to_owned(),
             no_quorum,
             primary,
+            replicas: replicas.map(|replicas| replicas.iter().map(known_replica).collect()),
         })
     }
 
@@ -171,5 +176,16 @@ impl Sentinel {
             commands: command.into_iter().collect(),
             severity: Severity::Danger,
         }
+    }
+}
+
+/// Reads one entry of the reply to SENTINEL REPLICAS.
+fn known_replica(fields: &Fields) -> KnownReplica {
+    let text = |name: &str| fields.get::<String>(name).unwrap_or_default();
+    let is_unreachable = text("flags").split(',').any(|flag| matches!(flag, "s_down" | "disconnected"));
+
+    KnownReplica {
+        name: format!("{}:{}", url_host(&text("ip")), text("port")),
+        seems_down: is_unreachable || text("master-link-status") != "ok",
     }
 }

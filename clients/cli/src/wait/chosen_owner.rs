@@ -17,7 +17,7 @@ use crate::client::redis::cmd;
 use crate::client::{Client, Error, Server, Vote};
 use crate::exit::{Failure, UNAVAILABLE};
 use crate::query::holders::Holders;
-use crate::query::{self, Fields};
+use crate::wrong_nodes::is_replica;
 
 /// `--nonblock` outlasts an outage of this length, as the library's request does.
 const NONBLOCKING_LIMIT: Duration = Duration::from_secs(5);
@@ -127,13 +127,6 @@ async fn vote_of(server: &Server, key: &[u8], owner: &[u8]) -> Vote {
     let _ = server.ask(&[cmd("QUIT")]).await;
 
     Vote::Unreachable("READONLY this server is a replica".to_owned())
-}
-
-/// Unlike ROLE, HELLO needs no ACL permission. Without arguments, it does not change the connection.
-async fn is_replica(server: &Server) -> bool {
-    let Ok(Ok(hello)) = query::send::<Fields>(server, cmd("HELLO")).await else { return false };
-
-    hello.get::<String>("role").is_some_and(|role| role == "replica")
 }
 
 /// Whether a majority has answered, and the owner can't have a majority, whatever the other nodes would say. So a stale

@@ -16,6 +16,10 @@ use crate::client::{Client, Error, Lock};
 use crate::exit::{End, Failure, NOT_GRANTED};
 use crate::output::Output;
 use crate::signals::Signals;
+use crate::wrong_nodes;
+
+/// Most locks are granted within this time. So the checks that explain a longer wait begin only after it.
+const USUAL_WAIT: Duration = Duration::from_millis(200);
 
 /// Waits for the lock, and gives it to `work`. A signal ends the wait.
 pub(crate) async fn with_lock(
@@ -75,9 +79,28 @@ async fn acquire(client: &Client, request: &Request, args: &Args) -> Result<Lock
         biased;
         result = request_lock(client, request, args) => result,
         never = show_wait(client, request, args.output()), if waits => match never {},
+        mistake = find_wrong_nodes(client), if client.node_count() > 1 => Err(mistake),
     };
 
-    result.map_err(|failure| with_conflict_status(failure, request))
+    match result {
+        Ok(lock) => Ok(lock),
+        Err(failure) => Err(with_conflict_status(wrong_nodes::explain(client, failure).await, request)),
+    }
+}
+
+/// Replicas among the nodes look like an outage, so the request would wait in vain. With the right nodes, this never returns.
+async fn find_wrong_nodes(client: &Client) -> Failure {
+    // A node may miss a check. So the check is repeated, but ever more rarely.
+    let mut pause = USUAL_WAIT;
+
+    loop {
+        sleep(pause).await;
+        pause = pause.saturating_mul(2);
+
+        if let Err(mistake) = wrong_nodes::check(client).await {
+            return mistake;
+        }
+    }
 }
 
 async fn request_lock(client: &Client, request: &Request, args: &Args) -> Result<Lock, Failure> {
@@ -120,8 +143,7 @@ fn with_conflict_status(failure: Failure, request: &Request) -> Failure {
 
 /// Prints a warning if too few servers answer. Once enough do, it shows a spinner until this future is dropped.
 async fn show_wait(client: &Client, request: &Request, output: Output) -> Infallible {
-    // Most locks are granted within this time, which saves the PINGs.
-    sleep(Duration::from_millis(200)).await;
+    sleep(USUAL_WAIT).await;
 
     if let Some(why) = client.outage(&request.exact_keys()[0]).await {
         output.warn(&format!(

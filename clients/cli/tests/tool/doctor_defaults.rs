@@ -1,6 +1,6 @@
 //! `redislock doctor` and the module's default protection: the quarantine after a crash, and the lease file.
 
-use redislock_testkit::{Builder, Server, Version, follow, module_path, on_every_server, send};
+use redislock_testkit::{Builder, Server, Version, follow, module_path, on_every_server, send, wait_in_sync};
 
 use crate::support::diagnosis::*;
 use crate::support::steps::*;
@@ -108,8 +108,8 @@ fn a_primary_with_replicas_is_advised_the_setting_replicas() {
     wait_until("the replica counts", || primary.info("min_slaves_good_slaves") == "1");
 
     let found = doctor(&[&primary.url()], &["--ttl", "10m"]);
-    assert_eq!((found.status, found.rules()), (1, vec!["replicas"]));
-    assert!(found.says("why", "the setting `replicas 1`"), "{:?}", found.findings);
+    assert_eq!((found.status, found.rules()), (0, vec!["replicas"]));
+    assert!(found.says("why", "the setting `replicas`"), "{:?}", found.findings);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_replica_with_two_connections_counts_once() {
         wait_until("the sync has begun", || primary.info("connected_slaves") == connections);
 
         let found = doctor(&[&primary.url()], &[]);
-        assert!(found.says("why", "the setting `replicas 1`"), "{:?}", found.findings);
+        assert!(found.says("why", "connected (1)"), "{:?}", found.findings);
     });
 }
 
@@ -142,4 +142,35 @@ fn a_replica_without_a_quarantine_is_a_danger() {
     let found = doctor(&[&primary.url()], &[]);
 
     assert!(found.rules().contains(&"settings"), "{:?}", found.findings);
+}
+
+#[test]
+fn a_stopped_primary_is_reported_with_what_it_refuses() {
+    let [primary, replica] = [(); 2].map(|()| without_aof(Version::first()).start());
+    follow(&replica, &primary);
+    wait_in_sync(&primary, &replica);
+    hold(&primary, "job");
+    primary.connect().run("ACL SETUSER app on >secret ~* +@all -info").assert_ok();
+
+    // The module needs a moment to notice the replica. That one stays frozen, since its acknowledgement would end the stop.
+    wait_for_polls();
+    replica.stop_signal();
+    primary.stop_signal();
+    std::thread::sleep(ms(5_500));
+    primary.resume();
+    wait_until("the primary has stopped", || primary.info("lock_stopped") == "1");
+
+    let is_renewal_refused = || primary.connect().run("LOCK.RENEW k job 30000").is_error();
+    let before = is_renewal_refused();
+    let found = doctor(&[&primary.url()], &["--probe"]);
+    let after = is_renewal_refused();
+
+    assert_eq!((found.status, found.rules()), (1, vec!["stopped"]), "{}", found.remarks);
+    assert!(found.says("problem", "refuses new holders"), "{:?}", found.findings);
+    assert!([before, after].contains(&found.says("problem", "and renewals")), "{:?}", found.findings);
+
+    // A user without INFO must not be told that a lock is free, since a successor may have granted it.
+    let without_info = format!("redis://app:secret@{}", primary.addr());
+    let shown = text(&step(&without_info, "--node-timeout 5s info other").output().unwrap().stdout);
+    assert!(shown.contains("it is a stopped primary"), "{shown}");
 }

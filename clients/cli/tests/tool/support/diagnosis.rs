@@ -36,6 +36,14 @@ impl Diagnosis {
         self.findings[0][field].as_str().unwrap().contains(words)
     }
 
+    /// The explanation of the finding of this rule.
+    #[track_caller]
+    pub(crate) fn why(&self, rule: &str) -> &str {
+        let finding = self.findings.iter().find(|finding| finding["rule"] == rule);
+
+        finding.unwrap_or_else(|| panic!("no {rule} in {:?}", self.findings))["why"].as_str().unwrap()
+    }
+
     /// Runs the commands as they are written, with this typed in.
     pub(crate) fn fix(&self, input: &str) {
         for command in self.findings.iter().flat_map(|finding| finding["commands"].as_array().unwrap()) {
