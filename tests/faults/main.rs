@@ -33,6 +33,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const SHORT: Duration = Duration::from_secs(5);
 const LONG: Duration = Duration::from_secs(10);
 
+/// Runs a world with a seed.
+type Check = fn(u64);
+
 macro_rules! worlds {
     ($($name:ident $seed:literal)*; $($twins:ident $twins_seed:literal)*) => {
         mod worlds {
@@ -50,8 +53,8 @@ macro_rules! worlds {
             )*
         }
 
-        /// The name of each world, and how to run it with a new seed.
-        const WORLDS: &[(&str, fn(u64))] = &[
+        /// The worlds for new seeds, with their names.
+        const WORLDS: &[(&str, Check)] = &[
             $((stringify!($name), |seed| run::check(&world::$name(), seed, LONG)),)*
             $((stringify!($twins), |seed| twins::check(&twins::world::$twins(), seed)),)*
         ];
