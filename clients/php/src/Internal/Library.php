@@ -23,6 +23,12 @@ final class Library
         '/^ERR ttl must be between/' => "for a longer lock, raise max-ttl in each server's loadmodule line",
     ];
 
+    /** The server's advice for those who send its commands by hand. An application can't follow it. */
+    private const ADVICE_FOR_RAW_CLIENTS = [
+        '/: create one with LOCK\.NEXT NEW 0$/',
+        '/\. If the conditions under RECLAIM .*/',
+    ];
+
     /** Runs code that may open a socket. */
     public static function call(\Closure $call, int $timeout): mixed
     {
@@ -61,7 +67,7 @@ final class Library
             return new ConnectionError($warning === null ? $message : "$message ($warning)", previous: $cause);
         }
 
-        $error = new ServerError($message, previous: $cause);
+        $error = new ServerError(preg_replace(self::ADVICE_FOR_RAW_CLIENTS, '', $message), previous: $cause);
         foreach (self::ADVICE as $pattern => $advice) {
             if (preg_match($pattern, $message)) {
                 return $error->withAdvice($advice);
