@@ -29,6 +29,7 @@ import server_errors
 import sessions
 import several_keys
 import silence
+import slow_server
 import stops
 import versions
 from registry import SCENARIOS
@@ -55,6 +56,7 @@ TOPICS = [
     sessions,
     several_keys,
     silence,
+    slow_server,
     stops,
     versions,
 ]
