@@ -60,12 +60,14 @@ func (l *Lock) renewOrBypass(ctx context.Context, r renewal) (bool, error) {
 		}
 	}()
 
-	select {
-	case <-returned:
-		if !transient(err) {
-			return isSure, err
+	if !r.isOverdue {
+		select {
+		case <-returned:
+			if !transient(err) {
+				return isSure, err
+			}
+		case <-time.After(suspicionTime):
 		}
-	case <-time.After(suspicionTime):
 	}
 
 	for {

@@ -35,17 +35,19 @@ var (
 	errMoved            = errors.New("redislock: the client has moved to another server")
 	errWouldBlock       = errors.New("redislock: the request would block its connection until the replicas confirm it")
 	errUnexpectedReply  = errors.New("redislock: unexpected reply")
+	errSuperseded       = errors.New("redislock: another renewal has succeeded")
+	errNoPipelines      = errors.New("redislock: the client has no pipelines")
 	errExpired          = errors.New("it was not renewed in time")
 	errAlreadyGone      = errors.New("redislock: an unanswered release has run, or the lease has expired")
 )
 
-// outcomeError is an error of the server that came through a mailbox.
-type outcomeError string
+// serverError is an error of the server that came through a mailbox, or that we have reworded.
+type serverError string
 
-func (e outcomeError) Error() string { return string(e) }
+func (e serverError) Error() string { return string(e) }
 
 // RedisError makes it a redis.Error, like the same error in a reply.
-func (outcomeError) RedisError() {}
+func (serverError) RedisError() {}
 
 // codeOf returns the first word of an error of the server, or "" for any other error.
 func codeOf(err error) string {
@@ -120,10 +122,14 @@ func isFinal(err error) bool {
 		panicIn(err) != nil
 }
 
-// explained adds what the program's author has to change.
+// explained adds what the program's author has to change. It drops advice to send LOCK.NEXT, which is our job.
 func explained(err error) error {
-	switch {
-	case codeOf(err) != "ERR":
+	switch code := codeOf(err); {
+	case code == "NOMAILBOX":
+		return serverError("NOMAILBOX the server has dropped this wait, as it does in a failover or a restart. Retry")
+	case code == "QUEUEFULL" && strings.Contains(err.Error(), "LOCK.NEXT"):
+		return serverError("QUEUEFULL the waiters and this process's unread results have reached max-waiters. Retry")
+	case code != "ERR":
 		return err
 	case isModuleTooOld(err):
 		return fmt.Errorf("%w: the redislock module is older than this library, so upgrade it on all servers first", err)

@@ -35,6 +35,8 @@ type link struct {
 	single  node
 	// visited has each node of the cluster that was located, by its *nodeState.
 	visited *sync.Map
+	// schedule has the next renewal of each lock with AutoRefresh. It is nil in a link for other uses than a Client's.
+	schedule *schedule
 }
 
 const (
@@ -52,8 +54,9 @@ func linkOf(client RedisClient) (link, error) {
 	var l link
 	if inner, found := unwrap[server](reflect.ValueOf(client), deepestWrapping); found {
 		l = link{client: inner, single: nodeOf(inner)}
+		l.schedule = &l.single.schedule
 	} else if inner, found := unwrap[cluster](reflect.ValueOf(client), deepestWrapping); found {
-		l = link{client: inner, cluster: inner, visited: &sync.Map{}}
+		l = link{client: inner, cluster: inner, visited: &sync.Map{}, schedule: &schedule{}}
 	} else {
 		return link{}, fmt.Errorf("redislock: the client is a %T, but must be or embed a *redis.Client or a "+
 			"*redis.ClusterClient", client)

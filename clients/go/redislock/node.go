@@ -22,12 +22,16 @@ type node struct {
 }
 
 // nodeState is what all Clients of one go-redis client share for one server, because many programs make a Client for
-// each lock. It refers to that go-redis client only through open connections, so both can be collected.
+// each lock. It refers to that go-redis client only through open connections and renewed locks, so both can be
+// collected.
 type nodeState struct {
 	gate    *gate
 	turns   turns
 	primary primaryProbe
 	bypass  bypass
+
+	schedule schedule
+	renewals renewalQueue
 
 	// mutex is held to open the mailbox or the session. Each is nil unless it is in use.
 	mutex   sync.Mutex

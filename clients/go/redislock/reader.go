@@ -115,7 +115,7 @@ func (r *reader) next(limit time.Duration, args ...any) (batch, error) {
 
 	result := r.connection.ask(append([]any{"LOCK.NEXT"}, args...)...)
 	if result.err != nil {
-		return batch{}, result.err
+		return batch{}, explained(result.err)
 	}
 
 	fields, _ := result.value.([]any)
@@ -154,7 +154,7 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 	case "refused":
 		return id, outcome{err: ErrNotObtained}
 	case "error":
-		err := outcomeError(element[string](fields, 2))
+		err := serverError(element[string](fields, 2))
 
 		switch {
 		case codeOf(err) == "HELD":
@@ -165,7 +165,7 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 		}
 
 		// After REPLACED, a late request of the same owner has the position.
-		return id, outcome{err: err, mayRemain: codeOf(err) == "REPLACED"}
+		return id, outcome{err: explained(err), mayRemain: codeOf(err) == "REPLACED"}
 	}
 
 	return id, outcome{err: unexpected(entry), mayRemain: true}
@@ -174,7 +174,7 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 // judge returns the error with which the mailbox ends, and notes a missing permission.
 func (r *reader) judge(err error) error {
 	if codeOf(err) != "NOPERM" {
-		return explained(err)
+		return err
 	}
 
 	r.home.mailboxDeniedUntil.Store(int64(now() + denialTime))

@@ -15,7 +15,7 @@ import (
 )
 
 func withReplicas() string {
-	return strings.TrimSpace(withModule()) + " replicas 1 max-ttl 3600000\nrepl-diskless-sync-delay 0\n"
+	return strings.TrimSpace(withModule()) + " replicas 1 max-ttl 3600000 quarantine-time 3600000\nrepl-diskless-sync-delay 0\n"
 }
 
 func startReplica(t *testing.T, primary *server) *server {

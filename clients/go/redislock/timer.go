@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// timer runs an action in a new goroutine, as [time.AfterFunc] does, but its stop is final. So a renewal that fails
-// after the release can't set it again.
+// timer runs an action in a new goroutine, as [time.AfterFunc] does, but its stop is final.
 type timer struct {
 	mutex sync.Mutex
 	// action is nil after stop. The runtime may keep a stopped timer until it would have been due, and the action would

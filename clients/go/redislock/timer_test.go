@@ -5,7 +5,6 @@ import (
 	"time"
 )
 
-// A renewal that fails after the release does this.
 func TestAStoppedTimerCannotBeSetAgain(t *testing.T) {
 	next := &timer{action: func() {}}
 	next.set(time.Hour)
