@@ -196,6 +196,45 @@ func TestWaitersKeepTheirOrderWhenTheirMailboxIsLost(t *testing.T) {
 	}
 }
 
+func TestAWaitThatEndsInAFailoverAsksForNoCommand(t *testing.T) {
+	s, direct := setUp(t)
+	obtain(t, direct, "k", nil)
+
+	// The wait ends during its first retry, so its error is that of the lost mailbox.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	var hasFailedOver atomic.Bool
+	locker, log := logged(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if hasFailedOver.Load() && cmd.Name() == "lock.reenter" {
+			cancel()
+			<-ctx.Done()
+		}
+
+		return next(ctx, cmd)
+	}))
+	outcome := visit(ctx, locker, "k", waiting)
+	s.awaitWaiters(t, "k", 1)
+
+	// A server forgets its mailboxes when it becomes a replica. The waiter reconnects, and asks for its mailbox.
+	hasFailedOver.Store(true)
+	_, err := s.Pipelined(background, func(steps redis.Pipeliner) error {
+		steps.Do(background, "CLIENT", "KILL", "TYPE", "normal")
+		steps.Do(background, "REPLICAOF", "127.0.0.1", s.port)
+		steps.Do(background, "REPLICAOF", "NO", "ONE")
+
+		return nil
+	})
+	ok(t, err)
+
+	err = receive(t, outcome)
+	says(t, err, "NOMAILBOX")
+	equal(t, strings.Contains(err.Error(), "LOCK.NEXT"), false)
+
+	ok(t, locker.Close())
+	equal(t, log.count("LOCK.NEXT"), 0)
+}
+
 func TestWaitersKeepTheirOrderWhenTheyAreInterruptedTwice(t *testing.T) {
 	const count = 6
 
