@@ -17,7 +17,7 @@ import {
 import { callLimit, retryTime, type Terms } from "./options.js";
 import { warn } from "./reports.js";
 import { Server } from "./server.js";
-import { updateEndpoints } from "./stand-in/stand-in.js";
+import { updateDirections } from "./stand-in/stand-in.js";
 import { ANSWER_TIME, backoff, now, SUSPICION_TIME, until, within } from "./time.js";
 
 const EXPLAINED = { explain: explained };
@@ -57,7 +57,7 @@ export class Link {
     this.driver.onClose(() => {
       this.bypass.close();
       for (const server of this.#inUse) server.close();
-      updateEndpoints();
+      updateDirections();
     });
 
     const events = client as unknown as EventEmitter;

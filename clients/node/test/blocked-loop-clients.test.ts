@@ -4,6 +4,7 @@ import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { type TestContext, test } from "node:test";
+import { createSecureContext } from "node:tls";
 import { Redis } from "ioredis";
 import Redis5 from "ioredis-5";
 import * as nodeRedis from "redis";
@@ -116,11 +117,21 @@ test("a blocked event loop keeps its locks with a login, a Unix socket and TLS",
   // The thread can't run this check, so it must not connect.
   const pinned = { ...tls, checkServerIdentity: () => undefined };
   const unreachable = await lockWithEach((library) => library.byUrl(t, tlsUrl, pinned), ["own check"]);
+  const prepared = { servername: "locks", secureContext: createSecureContext(tls) };
+  const withContext = await lockWithEach((library) => library.byUrl(t, tlsUrl, prepared), ["own context"]);
+
+  const credentialsProvider = { type: "async-credentials-provider", credentials: async () => login } as const;
+  const provided = quiet(nodeRedis.createClient({ socket: { host, port: server.port }, credentialsProvider }));
+  await provided.connect();
+  t.after(() => provided.destroy());
+  const withProvider = await new Locks(provided, { ttl: TTL, logger: { warn() {} } }).acquire("own provider");
 
   blockBeyondTtl();
 
   await assertHeld(held);
-  for (const [key, lock] of unreachable) assert.ok(lock.signal.aborted, key);
+  for (const [key, lock] of unreachable) assert.match(`${lock.signal.reason}`, /option checkServerIdentity/, key);
+  for (const [key, lock] of withContext) assert.match(`${lock.signal.reason}`, /option secureContext/, key);
+  assert.match(`${withProvider.signal.reason}`, /can't use the client's credentialsProvider/);
 });
 
 test("a blocked event loop keeps its locks under Sentinel and in a cluster", async (t) => {

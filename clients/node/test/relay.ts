@@ -14,6 +14,8 @@ export class Relay {
   cutAfter?: string;
   /** If this returns a reply, the request gets that one and does not reach the server. Requests must not be pipelined. */
   answer?: (request: string) => string | undefined;
+  /** If this returns a promise for data in either direction, they and all later ones in that direction wait for it. */
+  holdBack?: (data: string) => Promise<void> | undefined;
   /** All that clients have sent. */
   requests = "";
   readonly #server = createServer({ noDelay: true }, (near) => this.#serve(near));
@@ -48,6 +50,17 @@ export class Relay {
     for (const socket of this.sockets) socket.destroy();
   }
 
+  async #forward(data: Buffer | string, from: Socket, to: Socket): Promise<void> {
+    const hold = this.holdBack?.(String(data));
+    if (hold) {
+      from.pause();
+      await hold;
+      from.resume();
+    }
+
+    to.write(data);
+  }
+
   #serve(near: Socket): void {
     if (this.isDown) {
       near.destroy();
@@ -70,12 +83,12 @@ export class Relay {
         isDoomed = true;
         this.cutAfter = undefined;
       }
-      far.write(data);
+      this.#forward(data, near, far);
     });
     far.on("data", (data) => {
       if (isDoomed) near.destroy();
       else if (this.delay) setTimeout(() => near.write(data), this.delay);
-      else near.write(data);
+      else this.#forward(data, far, near);
     });
 
     near.on("error", () => {}).on("close", () => far.destroy());

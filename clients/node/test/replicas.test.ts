@@ -146,8 +146,9 @@ describe("in a quarantine", { concurrency: true }, () => {
 
       relay.requests = "";
       await Promise.all([
-        assert.rejects(session.renew(), /QUARANTINE/),
-        assert.rejects(taken.renew(), /QUARANTINE/),
+        assert.rejects(session.renew(), /QUARANTINE .* can't confirm a lease$/),
+        // The server's error advises a reclaim, which would be wrong here.
+        assert.rejects(taken.renew(), /QUARANTINE .* can't confirm a lease$/),
         assert.rejects(locks.acquire("free", { wait: 0 }), LockUnavailableError),
       ]);
       assert.doesNotMatch(relay.requests, /RECLAIM/);

@@ -63,7 +63,7 @@ export class Server {
   async stop(): Promise<void> {
     this.admin.disconnect();
     this.process.kill("SIGKILL");
-    if (this.process.exitCode === null) await once(this.process, "exit");
+    if (this.process.exitCode === null && this.process.signalCode === null) await once(this.process, "exit");
   }
 }
 
@@ -124,4 +124,16 @@ export async function startCluster(): Promise<Server[]> {
     await eventually(async () => /cluster_state:ok.*known_nodes:3/s.test(String(await admin.call("CLUSTER", "INFO"))));
   }
   return nodes;
+}
+
+/** Makes a new member of a cluster the replica of `primary`, and waits until it has its data. */
+export async function addReplica(primary: Server, { admin }: Server): Promise<void> {
+  const id = `${await primary.admin.call("CLUSTER", "MYID")}`;
+
+  await admin.call("CLUSTER", "MEET", "127.0.0.1", primary.port);
+  await eventually(() => admin.call("CLUSTER", "REPLICATE", id).then(Boolean, () => false));
+  await eventually(async () => /master_link_status:up/.test(await admin.info("replication")));
+
+  // CLUSTER SLOTS leaves out a replica whose offset is 0.
+  await primary.admin.call("FLUSHALL");
 }

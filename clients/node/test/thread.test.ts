@@ -10,14 +10,28 @@ import { type Server, start } from "./servers.js";
 
 const BLOCK = `Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${1.1 * TTL});`;
 
-/** Prints whether a lock is lost after a long wait, and after a long block. */
+/** Prints whether a lock is lost after a long wait, and why it is lost after a long block. */
 const WAIT_AND_BLOCK = `
   const lock = await locks.acquire(key);
   await new Promise((resolve) => setTimeout(resolve, ${1.1 * TTL}));
   console.log(lock.signal.aborted);
 
   ${BLOCK}
-  console.log(lock.signal.aborted);`;
+  console.log(lock.signal.reason?.message);`;
+
+/** Takes a lock while the process has no file descriptor left, and waits until the thread has failed. */
+const FAIL_AT_START = `
+  const fs = require("fs");
+  await locks.holders(key);
+  const failed = new Promise((resolve) => process.once("worker", (worker) => worker.once("error", resolve)));
+
+  const files = [];
+  try {
+    for (;;) files.push(fs.openSync("/dev/null"));
+  } catch {}
+  const first = await locks.acquire(key);
+  await failed;`;
+const FEW_FILES = ["sh", "-c", 'ulimit -n 100 && exec "$0" "$1"', process.execPath];
 
 interface Launch {
   /** The command, without the file of the program. */
@@ -133,13 +147,48 @@ describe("the thread", { concurrency: 3 }, () => {
     });
 
     test("is not started if it does not fit, and the event loop then renews alone", async () => {
-      assert.equal(await outputWithRoom(100, WAIT_AND_BLOCK), "false\ntrue");
+      assert.match(await outputWithRoom(100, WAIT_AND_BLOCK), /^false\n.* is lost: .*too little address space/);
     });
   });
 
   test("may be forbidden, and the event loop then renews alone", async () => {
     const command = [process.execPath, "--no-warnings", "--permission", "--allow-fs-read=*", "--allow-net"];
 
-    assert.equal(await outputOf(WAIT_AND_BLOCK, { command }), "false\ntrue");
+    assert.match(await outputOf(WAIT_AND_BLOCK, { command }), /^false\n.* is lost: .*could not run .*--allow-worker/);
+  });
+
+  test("is replaced at the next lock if it has failed at its start, and then renews the earlier lock, too", async () => {
+    const work = `${FAIL_AT_START}
+      for (const file of files) fs.closeSync(file);
+      await locks.using(key + " later", {}, () => { ${BLOCK} });
+      console.log(first.signal.aborted);`;
+
+    assert.equal(await outputOf(work, { command: FEW_FILES }), "false");
+  });
+
+  test("is not started for each lock while it keeps failing, and a loss names the failure", async () => {
+    const work = `${FAIL_AT_START}
+      let starts = 0;
+      process.on("worker", () => starts++);
+      const began = performance.now();
+      for (let count = 0; count < 200; count++) await locks.using(key + " later", {}, () => {});
+      console.log(starts <= 2 + (performance.now() - began) / 1000);
+
+      await new Promise((resolve) => process.once("worker", (worker) => worker.once("error", resolve)));
+      ${BLOCK}
+      console.log(first.signal.reason.message);`;
+
+    assert.match(await outputOf(work, { command: FEW_FILES }), /^true\n.* is lost: .*could not run .*EMFILE/);
+  });
+
+  test("may lack shared memory, and the program still gets its lock", async () => {
+    const work = `
+      const Real = SharedArrayBuffer;
+      globalThis.SharedArrayBuffer = function (size) {
+        return new Real(size > 8 ? Number.MAX_SAFE_INTEGER : size);
+      };
+      ${WAIT_AND_BLOCK}`;
+
+    assert.match(await outputOf(work), /^false\n.* is lost: .*could not be told of the lease/);
   });
 });
