@@ -10,6 +10,9 @@ import java.util.concurrent.atomic.AtomicBoolean;
  * at once don't start as many threads: only one thread at a time is being called in.
  */
 final class CallbackPool implements Executor {
+    /** After how many milliseconds a thread that could not be started is tried again. */
+    private static final int RETRY_TIME = 100;
+
     private final Executor threads;
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
     private final AtomicBoolean calling = new AtomicBoolean();
@@ -26,7 +29,14 @@ final class CallbackPool implements Executor {
 
     private void callThread() {
         if (!tasks.isEmpty() && calling.compareAndSet(false, true)) {
-            threads.execute(this::work);
+            startWork();
+        }
+    }
+
+    /** A callback may deliver a lease, which is renewed until its receiver closes it. So none may be dropped. */
+    private void startWork() {
+        if (!Tasks.tryExecute(threads, this::work)) {
+            Tasks.later(RETRY_TIME, this::startWork);
         }
     }
 
