@@ -8,6 +8,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.TimeoutException;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /** A request failed: the server replied with an error, or did not reply. */
@@ -41,6 +42,10 @@ public class LockException extends RuntimeException {
             "TRYAGAIN",
             "UNBLOCKED");
 
+    /** The last clause of some errors tells a client what to send next. This library does that, and its user can't. */
+    private static final Pattern ADVICE_FOR_CLIENTS =
+            Pattern.compile("[.:] (?:[Ss]end LOCK\\.NEXT|create one with LOCK\\.NEXT|If the conditions under RECLAIM).*");
+
     private final String code;
 
     /**
@@ -66,7 +71,7 @@ public class LockException extends RuntimeException {
     }
 
     static LockException ofServer(String error) {
-        String message = error;
+        String message = ADVICE_FOR_CLIENTS.matcher(error).replaceFirst("");
 
         // LOCK.NEXT follows another command of the module, so a server that lacks it does have the module.
         if (error.matches("(?s)ERR unknown (option '|command .LOCK\\.NEXT).*")) {

@@ -61,9 +61,9 @@ class QuarantineTest extends Fixture {
         }
 
         var ofSession = start(() -> assertThrows(LockException.class, session::renew));
-        assertEquals(
-                "QUARANTINE",
-                assertThrows(LockException.class, takenOver::renew).code());
+        LockException refusal = assertThrows(LockException.class, takenOver::renew);
+        assertEquals("QUARANTINE", refusal.code());
+        assertFalse(refusal.getMessage().contains("RECLAIM"), refusal.getMessage());
         assertEquals("QUARANTINE", ofSession.result().get().code());
     }
 }

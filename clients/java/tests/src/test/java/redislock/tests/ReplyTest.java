@@ -1,14 +1,17 @@
 package redislock.tests;
 
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 
+import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
+import redis.clients.jedis.exceptions.JedisDataException;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.Locks;
@@ -49,6 +52,42 @@ class ReplyTest extends Fixture {
         LockException error = assertSays(LockException.class, "older than this library", () -> far.acquire("k"));
         assertTrue(error.getMessage().contains("must be upgraded first. The server said: ERR unknown option 'HOLD'"));
         assertFalse(error.isTransient());
+    }
+
+    /** Returns the message of a request's error, if the server refuses it as it refuses this command. */
+    private String messageForErrorOf(Server source, String command) {
+        String error = assertThrows(JedisDataException.class, () -> source.call(command))
+                .getMessage();
+        proxy.forgedReply = "-" + error + "\r\n";
+
+        var once = far.options().waitFor(Duration.ZERO).retryFor(Duration.ZERO);
+        return assertThrows(LockException.class, () -> far.acquire("k", once)).getMessage();
+    }
+
+    @Test
+    void aLostMailboxDoesNotAskTheUserForANewOne() {
+        String message = messageForErrorOf(server, "LOCK.NEXT forgotten 0");
+
+        assertTrue(message.startsWith("NOMAILBOX this server has no such mailbox"), message);
+        assertFalse(message.contains("LOCK.NEXT"), message);
+    }
+
+    @Test
+    void aReplicaDoesNotAskTheUserToReadAMailbox() {
+        Server replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
+        String message = messageForErrorOf(replica, "LOCK.NEXT NEW 0");
+
+        assertTrue(message.startsWith("READONLY a replica has no mailboxes"), message);
+        assertFalse(message.contains("LOCK.NEXT"), message);
+    }
+
+    @Test
+    void adviceForAnAdministratorIsKept() {
+        String error = "NOREPLICAS this primary may have been replaced. An administrator can send LOCK.QUARANTINE END";
+        proxy.forgedReply = "-" + error + "\r\n";
+
+        var once = far.options().waitFor(Duration.ZERO).retryFor(Duration.ZERO);
+        assertSays(LockException.class, error, () -> far.acquire("k", once));
     }
 
     @Test
