@@ -165,6 +165,30 @@ def test_a_leader_outlasts_an_outage_and_queues_again_after_a_loss(tmp_path: Pat
             result.result()
 
 
+@pytest.mark.parametrize("error", ["ValueError", "LockError"])
+def test_a_python_leader_ends_with_the_error_of_its_step_although_its_lock_is_lost(error: str) -> None:
+    with Server() as server:
+        frame = f"""
+            import redislock
+            from redis.exceptions import LockError
+
+            client = redislock.Redis.from_url("{server.url}")
+
+            def do_one_step():
+                if client.incr("steps") > 1:
+                    raise SystemExit("the first error was swallowed")
+
+                client.delete("lock:leader")
+                raise {error}("the step has failed")
+        """
+        command = [sys.executable, "-c", textwrap.dedent(frame) + RECIPES["python"]]
+        leader = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+
+    assert leader.returncode == 1
+    assert f"{error}: the step has failed" in leader.stderr
+    assert "'lock:leader' is lost" in leader.stderr
+
+
 def test_a_php_candidate_that_cannot_connect_says_so_and_a_standby_is_quiet(tmp_path: Path) -> None:
     command = php(tmp_path)
 

@@ -1,11 +1,14 @@
 """The kit's servers, with a client for looking at locks."""
 
 import subprocess
+from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
 import kit.server
 import redis
+from kit.resp import ServerError
+from kit.waiting import until
 
 
 class Server(kit.server.Server):
@@ -45,6 +48,18 @@ def make_certificate(folder: Path) -> tuple[list[object], dict[str, str]]:
 
     files = ["--tls-cert-file", certificate, "--tls-key-file", key, "--tls-ca-cert-file", certificate]
     return files, {"ssl_certfile": str(certificate), "ssl_keyfile": str(key), "ssl_ca_certs": str(certificate)}
+
+
+def end_first_quarantine(primary: kit.server.Server) -> None:
+    """Lets a new primary with the setting `replicas` grant locks."""
+
+    def grants() -> bool:
+        with suppress(ServerError):
+            primary.call("LOCK.QUARANTINE", "END")
+            return bool(primary.call("LOCK.REENTER", "first", "setup", 1000))
+        return False
+
+    until(grants, "the primary grants", pause=0.05)
 
 
 def move_slot(nodes: tuple[Server, Server], key: str) -> None:

@@ -3,6 +3,7 @@
 import pickle
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -11,6 +12,7 @@ import redis
 from conftest import Front, one_of_each
 from kit.paths import VERSIONS
 from kit.proxy import Proxy
+from kit.states import Group
 from servers import Server
 
 import redislock
@@ -49,6 +51,41 @@ def test_only_a_transient_refusal_has_a_class_for_retries(front: Front, proxy: P
     copy = pickle.loads(pickle.dumps(raised.value))
     assert type(copy) is getattr(front.errors.exceptions, kind)
     assert str(copy) == str(raised.value)
+
+
+@one_of_each
+def test_a_wait_whose_mailbox_is_gone_asks_the_user_for_no_command(
+    front: Front, caplog: pytest.LogCaptureFixture
+) -> None:
+    with Server(VERSIONS[0]) as old, Server(VERSIONS[0]) as new, Proxy(old.port) as address:
+        old.call("LOCK.ACQUIRE", KEY, "rival", 600_000)
+        waiter = front.start(front.lock(address.port, KEY, timeout=600).acquire)
+        front.until(lambda: any(b"PENDING" in link.replies for link in address.links))
+
+        # The address now leads to another server, as after a failover. Only the mailbox's connection breaks.
+        address.target = new.port
+        reader = next(link for link in address.links if b"LOCK.NEXT" in link.requests)
+        reader.cut()
+        front.until(lambda: "The wait for" in caplog.text)
+
+        address.cut()
+        assert front.result(waiter)
+
+    assert "NOMAILBOX this server has no such mailbox" in caplog.text
+    assert "LOCK.NEXT" not in caplog.text
+
+
+@one_of_each
+def test_a_holder_that_may_not_reclaim_is_not_told_to(front: Front) -> None:
+    with ExitStack() as running:
+        group = Group(running)
+        lock = front.lock(group.primary.port, timeout=20, retry_for=0)
+        assert front.do(lock.acquire(token="job-7"))
+
+        with group.state("quarantine"), pytest.raises(front.errors.ResponseError, match=r"^QUARANTINE \d+") as raised:
+            front.do(lock.reacquire())
+
+    assert str(raised.value).endswith("so it can't confirm a lease")
 
 
 @one_of_each
