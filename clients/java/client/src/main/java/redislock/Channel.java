@@ -1,10 +1,13 @@
 package redislock;
 
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
@@ -45,7 +48,8 @@ final class Channel {
     private static final Map<Class<?>, Double> LOADED = new ConcurrentHashMap<>();
 
     private final Driver driver;
-    private final Pacer pacer = new Pacer();
+    private final Pacer pacer = new Pacer(this::writeBatch);
+    private final Queue<Driver.Request> batch = new ConcurrentLinkedQueue<>();
     private final CompletableFuture<Driver.Wire> connecting = new CompletableFuture<>();
     private final Gate<Driver.Wire> connected = new Gate<>();
     private final AtomicBoolean closed = new AtomicBoolean();
@@ -139,6 +143,18 @@ final class Channel {
 
     void retire() {
         retired = true;
+    }
+
+    /** Writes the batched commands that have had their turn. A command gets one only when the connection is open. */
+    private void writeBatch() {
+        var requests = new ArrayList<Driver.Request>();
+        for (Driver.Request request = batch.poll(); request != null; request = batch.poll()) {
+            requests.add(request);
+        }
+
+        if (!requests.isEmpty()) {
+            connecting.resultNow().sendAll(requests);
+        }
     }
 
     private void watchForSilence() {
@@ -244,7 +260,7 @@ final class Channel {
             }
 
             asked = Clock.now();
-            pacer.add(deadline, () -> {
+            pacer.add(deadline, command.due(), () -> {
                 if (retired) {
                     fail(connectionEnded());
                 } else {
@@ -252,6 +268,12 @@ final class Channel {
                 }
                 return reply.thenApply(answer -> Replies.hasToken(answer.value()));
             });
+
+            if (command.isBatched()) {
+                pacer.sendSoon();
+            } else {
+                pacer.sendNow();
+            }
         }
 
         private void write(Driver.Wire wire) {
@@ -284,6 +306,8 @@ final class Channel {
                     wire.send(List.of("ASKING"), new CompletableFuture<>());
                     wire.send(command.words, answer);
                 }
+            } else if (command.isBatched()) {
+                batch.add(new Driver.Request(command.words, answer));
             } else {
                 wire.send(command.words, answer);
             }

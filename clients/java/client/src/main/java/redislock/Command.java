@@ -18,6 +18,8 @@ final class Command {
     private final BooleanSupplier isWanted;
     private volatile boolean written;
     private @Nullable Double deadline;
+    private boolean batched;
+    private double due = Double.NEGATIVE_INFINITY;
 
     /** Calls {@code isWanted} just before the command is written to a socket. False prevents the write. */
     Command(List<String> words, double timeout, BooleanSupplier isWanted) {
@@ -43,6 +45,26 @@ final class Command {
     /** The same for a command on which no holder depends. */
     Command paced() {
         return paced(Double.POSITIVE_INFINITY);
+    }
+
+    /**
+     * Lets a paced command share its write with others. A later command can then overtake it, even after {@link
+     * #beginWrite}.
+     *
+     * @param dueTime before this time of the clock, the command is early, and in no hurry
+     */
+    Command batched(double dueTime) {
+        batched = true;
+        due = dueTime;
+        return this;
+    }
+
+    double due() {
+        return due;
+    }
+
+    boolean isBatched() {
+        return batched;
     }
 
     /** The deadline for the {@link Pacer}; null if the command is written at once. */

@@ -53,20 +53,38 @@ final class JedisWire implements Driver.Wire {
     }
 
     @Override
-    public synchronized void send(List<String> command, CompletableFuture<@Nullable Object> reply) {
-        var words = new byte[command.size()][];
+    public void send(List<String> command, CompletableFuture<@Nullable Object> reply) {
+        sendAll(List.of(new Driver.Request(command, reply)));
+    }
+
+    @Override
+    public synchronized void sendAll(List<Driver.Request> batch) {
+        boolean wasIdle = replies.isEmpty();
+        boolean isWriteScheduled = !unsent.isEmpty();
+
+        long size = 0;
+        for (Driver.Request request : batch) {
+            size += enqueue(request);
+        }
+
+        if (!isWriteScheduled) {
+            boolean cannotBlock = wasIdle && size < BUFFER;
+            written = written.thenRunAsync(this::write, cannotBlock ? Runnable::run : Tasks.WORKERS);
+        }
+    }
+
+    /** Returns about how many bytes the command has. */
+    private long enqueue(Driver.Request request) {
+        var words = new byte[request.command().size()][];
         long size = 0;
         for (int i = 0; i < words.length; i++) {
-            words[i] = command.get(i).getBytes(UTF_8);
+            words[i] = request.command().get(i).getBytes(UTF_8);
             size += words[i].length + 8;
         }
 
-        boolean cannotBlock = replies.isEmpty() && size < BUFFER;
-        replies.add(reply);
+        replies.add(request.reply());
         unsent.add(words);
-        if (unsent.size() == 1) {
-            written = written.thenRunAsync(this::write, cannotBlock ? Runnable::run : Tasks.WORKERS);
-        }
+        return size;
     }
 
     private synchronized List<byte[][]> takeUnsent() {

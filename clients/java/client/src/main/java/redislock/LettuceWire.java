@@ -49,6 +49,31 @@ class LettuceWire implements Driver.Wire {
 
     @Override
     public void send(List<String> command, CompletableFuture<@Nullable Object> reply) {
+        var request = prepare(command, reply);
+
+        try {
+            connection.dispatch(request);
+        } catch (RuntimeException error) {
+            request.completeExceptionally(error);
+        }
+    }
+
+    @Override
+    public void sendAll(List<Driver.Request> batch) {
+        var requests = new ArrayList<AsyncCommand<String, String, Object>>(batch.size());
+        for (Driver.Request each : batch) {
+            requests.add(prepare(each.command(), each.reply()));
+        }
+
+        try {
+            connection.dispatch(requests);
+        } catch (RuntimeException error) {
+            requests.forEach(request -> request.completeExceptionally(error));
+        }
+    }
+
+    private AsyncCommand<String, String, Object> prepare(
+            List<String> command, CompletableFuture<@Nullable Object> reply) {
         var request = request(command);
         request.whenComplete((value, error) -> {
             if (error == null) {
@@ -57,12 +82,7 @@ class LettuceWire implements Driver.Wire {
                 reply.completeExceptionally(translate.apply(error));
             }
         });
-
-        try {
-            connection.dispatch(request);
-        } catch (RuntimeException error) {
-            request.completeExceptionally(error);
-        }
+        return request;
     }
 
     @Override

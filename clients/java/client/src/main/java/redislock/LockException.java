@@ -43,8 +43,8 @@ public class LockException extends RuntimeException {
             "UNBLOCKED");
 
     /** The last clause of some errors tells a client what to send next. This library does that, and its user can't. */
-    private static final Pattern ADVICE_FOR_CLIENTS =
-            Pattern.compile("[.:] (?:[Ss]end LOCK\\.NEXT|create one with LOCK\\.NEXT|If the conditions under RECLAIM).*");
+    private static final Pattern ADVICE_FOR_CLIENTS = Pattern.compile(
+            "[.:] (?:[Ss]end LOCK\\.NEXT|create one with LOCK\\.NEXT|If the conditions under RECLAIM).*");
 
     private final String code;
 

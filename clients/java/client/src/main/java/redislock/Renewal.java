@@ -65,7 +65,13 @@ final class Renewal {
         }
 
         // The lease stops being held before its release is sent, so no reclaim follows a release.
-        var command = new Command(words, timeout, () -> deadline.left() > 0).paced(Clock.now() + deadline.left());
+        double end = Clock.now() + deadline.left();
+        var command = new Command(words, timeout, () -> deadline.left() > 0).paced(end);
+        if (neverShortens && reclaim.isEmpty()) {
+            // A release can overtake a batch, so a reclaim goes alone.
+            command.batched(end - ttl * 2 / 3.0);
+        }
+
         return claim.renew(route, route.channel(use), command, ttl).whenComplete((grant, thrown) -> {
             if (thrown != null && !neverShortens && command.mayHaveRun(LockException.of(thrown))) {
                 claim.noteUnansweredRenewal(ttl);

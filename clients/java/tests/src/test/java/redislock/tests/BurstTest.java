@@ -68,11 +68,8 @@ class BurstTest extends Fixture {
 
     @Test
     void readersThatConfirmTheirLeasesDelayNoOtherHolder() throws Exception {
-        String module = Server.MODULE + " replicas 1 quarantine-time 30000";
-        Server primary = keep(new Server(module, "repl-diskless-sync-delay 0"));
-        var distance = keep(new Proxy(primary));
-        keep(new Server(module, "replicaof 127.0.0.1 " + distance.port()));
-        Group.awaitGrants(primary, 1);
+        Proxy distance = linkToNewReplica();
+        Server primary = distance.target;
 
         Locks own = connect(primary.url());
         Lease unrelated = own.acquire("unrelated");
@@ -93,5 +90,39 @@ class BurstTest extends Fixture {
         readers.forEach(reader -> reader.cancel(false));
         readers.forEach(reader -> reader.thenAccept(Lease::close));
         until(() -> !primary.has("k"));
+    }
+
+    @Test
+    void aBurstOfBackgroundRenewalsDelaysNoRelease() throws Exception {
+        Proxy distance = linkToNewReplica();
+        var requests = keep(new Proxy(distance.target));
+        Locks own = connect(requests.url());
+        Lease unrelated = own.acquire("unrelated");
+
+        var brief = own.options().ttl(Duration.ofSeconds(9));
+        var grants = IntStream.range(0, BURST)
+                .mapToObj(i -> own.acquireAsync("k" + i, brief))
+                .toList();
+        List<Lease> leases = grants.stream().map(CompletableFuture::join).toList();
+
+        distance.delay = 10;
+        long before = requests.countRequests("LOCK.RENEW");
+        until(() -> requests.countRequests("LOCK.RENEW") > before + 20);
+        unrelated.close();
+        assertTrue(requests.countRequests("LOCK.RENEW") < before + BURST / 2);
+
+        distance.delay = 0;
+        leases.forEach(Lease::closeAsync);
+    }
+
+    /** Starts a primary, and a replica that reaches it through the returned proxy. */
+    private Proxy linkToNewReplica() throws Exception {
+        String module = Server.MODULE + " replicas 1 quarantine-time 30000";
+        Server primary = keep(new Server(module, "repl-diskless-sync-delay 0"));
+        var link = keep(new Proxy(primary));
+        keep(new Server(module, "replicaof 127.0.0.1 " + link.port()));
+
+        Group.awaitGrants(primary, 1);
+        return link;
     }
 }
