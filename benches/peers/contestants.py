@@ -8,7 +8,8 @@
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
 - `hold NAME URLS LOCKS`: takes so many locks before its first answer, and keeps renewing them. Answers how many of
-  them it still holds. Only Go needs it.
+  them it still holds. It spreads the acquisitions over the variable `TAKING_SECONDS`, if that is set. Only Go and Java
+  need it.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Python needs it.
 
 Java, Go, PHP and asyncio lack `line`. The workers of PHP are processes, so it lacks `many`, too: each process has a key
@@ -29,6 +30,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from cores import CLIENT_CORES, on
+from effort import SMOKE
 from servers import NODE, PACKAGES, Server, StartServer
 
 HERE = Path(__file__).resolve().parent
@@ -36,6 +38,8 @@ HERE = Path(__file__).resolve().parent
 LOCKS_PER_WORKER = 20
 LARAVEL_CASES = {"long": "a lock of 60 s", "request": "a request's first lock", "job": "a unique job"}
 JAVA_KINDS = {"semaphore": "a semaphore", "read": "a read lock", "multi": "a lock on three keys"}
+# Locks that were taken one by one are not due for their renewal together.
+GRADUALLY = f"TAKING_SECONDS={1 if SMOKE else 10}"
 PROGRAMS: dict[str, list[str | Path]] = {
     "rust": [PACKAGES / "peers"],
     "rust-threads": ["env", "WORKER_THREADS=2", PACKAGES / "peers"],
@@ -44,7 +48,9 @@ PROGRAMS: dict[str, list[str | Path]] = {
     "python-asyncio": [sys.executable, HERE / "locks_asyncio.py"],
     "node": ["env", "--chdir", NODE, "node", "--input-type=module", "--eval", (HERE / "locks.mjs").read_text()],
     "go": [PACKAGES / "go/locks"],
+    "go-gradual": ["env", GRADUALLY, PACKAGES / "go/locks"],
     "java": [PACKAGES / "java/locks"],
+    "java-gradual": ["env", GRADUALLY, PACKAGES / "java/locks"],
     **{f"java-{kind}": ["env", f"KIND={kind}", PACKAGES / "java/locks"] for kind in JAVA_KINDS},
     "php": ["php", HERE / "php/locks.php"],
     **{f"php-{case}": ["env", f"APPLICATION={case}", "php", HERE / "php/locks.php"] for case in LARAVEL_CASES},
@@ -75,8 +81,7 @@ class Program:
 
     def __enter__(self) -> Self:
         try:
-            if self.answer(300) is None:
-                raise TimeoutError(f"{self.name} does not start")
+            self.wait_until_ready()
         except BaseException:
             self.__exit__()
             raise
@@ -85,6 +90,10 @@ class Program:
     def __exit__(self, *_: object) -> None:
         self.process.kill()
         self.process.communicate()
+
+    def wait_until_ready(self) -> None:
+        if self.answer(300) is None:
+            raise TimeoutError(f"{self.name} does not start")
 
     def processor_time(self) -> float:
         """The microseconds of all its threads since the start, in the program and in the kernel."""

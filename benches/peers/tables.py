@@ -101,8 +101,11 @@ def kinds_of_locks() -> Table:
     }
 
 
-def held_locks() -> Table:
-    return {"held": holding(on_redis("go", ["redislock", "rueidislock"]), HELD_LOCKS)}
+def held_locks(language: str, names: list[str]) -> Table:
+    return {
+        "held": holding(on_redis(language, names), HELD_LOCKS),
+        "taken gradually": holding(on_redis(f"{language}-gradual", names), HELD_LOCKS),
+    }
 
 
 def python_from_url() -> Table:
@@ -200,7 +203,8 @@ TABLES = {
     "laravel": Measurement(laravel, ["php", "delay"]),
     "rust-threads": Measurement(rust_on_worker_threads, ["rust"]),
     "java-kinds": Measurement(kinds_of_locks, ["java"]),
-    "go-holding": Measurement(held_locks, ["go"]),
+    "java-holding": Measurement(partial(held_locks, "java", ["redislock", "redislock-jedis", "RLock"]), ["java"]),
+    "go-holding": Measurement(partial(held_locks, "go", ["redislock", "rueidislock"]), ["go"]),
     "commands-contended": Measurement(partial(contended_lock, "rust", ["LOCK"]), ["rust", "delay"]),
     **{
         f"{name}-contended": Measurement(partial(contended_lock, name, libraries), [runtime_of(name), "delay"])

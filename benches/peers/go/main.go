@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -90,8 +91,13 @@ func many(ctx context.Context, lock acquire, workers, count int, seconds float64
 
 // hold takes so many locks, and answers each order with the number of those that it has not lost.
 func hold(ctx context.Context, lock keep, count int) {
+	takingTime := time.Duration(must(strconv.Atoi(cmp.Or(os.Getenv("TAKING_SECONDS"), "0")))) * time.Second
+	pause := takingTime / time.Duration(count)
+	began := time.Now()
+
 	checks := make([]func() error, count)
 	for number := range checks {
+		time.Sleep(time.Until(began.Add(time.Duration(number) * pause)))
 		checks[number] = lock(ctx, "held:"+strconv.Itoa(number))
 	}
 
