@@ -1,9 +1,12 @@
 """Errors of the server that a client must explain, or must recognize in more than one wording."""
 
+from asyncio import sleep
+
 from registry import rule
 from stage import LONG, Stage
 
 from kit.aio import ask
+from kit.resp import ServerError
 
 TOO_MANY_CLIENTS = {
     "single": "ERR max number of clients reached",
@@ -45,3 +48,33 @@ async def a_request_outlasts_too_many_clients(s: Stage, server: str) -> None:
 
     await s.holds_and_releases(s.acquire())
     assert not refusals
+
+
+async def error_of(server: int, *command: object) -> str:
+    """The module's own words for an error, as an expression in Lua."""
+    try:
+        reply = await ask(server, *command)
+    except ServerError as error:
+        return f"{{err = [[{error}]]}}"
+
+    raise AssertionError(f"expected an error, got {reply}")
+
+
+def assert_asks_for_no_command(answer: str) -> None:
+    for advice in ("LOCK.NEXT NEW", "with RECLAIM"):
+        assert advice not in answer, f"the error asks for a command that the library sends itself: {answer}"
+
+
+@rule(5, "VIA", "READ")
+async def the_error_of_a_wait_asks_for_no_mailbox(s: Stage, request: str) -> None:
+    await s.rival_takes()
+    s.network.replies[request] = [await error_of(s.network.server, "LOCK.NEXT", "unknown", 0)] * 10_000
+
+    # The error arrives when the wait is over, so no retry hides it.
+    caught = s.network.hold("replies", request)
+    lock = s.acquire(wait=2000)
+    link = await lock.reaches(caught)
+    await sleep(2)
+    link.resume()
+
+    assert_asks_for_no_command(await lock.answers("error", "refused"))
