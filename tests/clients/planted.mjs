@@ -7,8 +7,6 @@ const seen = new Set();
 const isRepeated = (owner) => seen.has(owner) || !seen.add(owner);
 /** By key: the owner of the latest request. */
 const owners = new Map();
-/** Ends with the latest renewal. */
-let renewals = Promise.resolve();
 
 async function ignoreFirstKey(words, send) {
   const reply = await send(words);
@@ -75,14 +73,6 @@ const faults = {
   "9-forgets-the-database": (words, _, sendAnew) => sendAnew(words),
 
   "9-guards-in-another-database": (words, send, sendAnew) => (words[0] === "LOCK.GUARD" ? sendAnew : send)(words),
-
-  "threads-renews-one-at-a-time"(words, send) {
-    if (words[0] !== "LOCK.RENEW") return send(words);
-
-    const reply = renewals.then(() => send(words));
-    renewals = reply.catch(() => {});
-    return reply;
-  },
 };
 
 const fault = faults[process.env.PLANTED];
