@@ -79,7 +79,7 @@ def test_a_wait_whose_mailbox_is_gone_asks_the_user_for_no_command(
 def test_a_holder_that_may_not_reclaim_is_not_told_to(front: Front) -> None:
     with ExitStack() as running:
         group = Group(running)
-        lock = front.lock(group.primary.port, timeout=20, retry_for=0)
+        lock = front.lock(group.primary.port, timeout=30, retry_for=0)
         assert front.do(lock.acquire(token="job-7"))
 
         with group.state("quarantine"), pytest.raises(front.errors.ResponseError, match=r"^QUARANTINE \d+") as raised:

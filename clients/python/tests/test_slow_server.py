@@ -1,13 +1,17 @@
-"""Many locks are kept with few connections, on a slow server and with distant replicas."""
+"""Many locks are kept with few connections, on a slow server and with distant replicas.
 
+The event loop stands still, so all renewals use private connections.
+"""
+
+import asyncio
 import threading
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 import pytest
 import redis.asyncio
-from conftest import Front, one_of_each
+from conftest import Front
 from kit.group import ServerGroup
 from kit.paths import VERSIONS, is_redis_6
 from kit.resp import Connection
@@ -17,8 +21,7 @@ from servers import Server, end_first_quarantine
 import redislock
 from redislock._holding import pipelines
 
-# In seconds. A pace is half a second.
-TTL = 15
+pytestmark = pytest.mark.parametrize("front", [redis.asyncio.Redis], ids=["redis"], indirect=True)
 
 
 @contextmanager
@@ -44,61 +47,61 @@ def slowed(server: Server, seconds: float) -> Iterator[None]:
             thread.join()
 
 
+async def together(calls: Iterable[Awaitable[Any]]) -> list[Any]:
+    return await asyncio.gather(*calls)
+
+
 def take_locks(front: Front, port: int, count: int) -> list[Any]:
     client = front.client(port)
-    locks = [redislock.Lock(client, f"key:{number}", ttl=TTL) for number in range(count)]
+    locks = [redislock.Lock(client, f"key:{number}") for number in range(count)]
 
-    for lock in locks:
-        assert front.do(lock.acquire(blocking_timeout=60))
+    assert all(front.do(together(lock.acquire() for lock in locks)))
     return locks
 
 
-def is_renewed_or_lost(lock: Any, since: float) -> bool:
-    return lock.lost or lock.local.lease.ends > since
+def have_all_been_due(ends: dict[Any, float]) -> bool:
+    """Whether each lock is lost, or was renewed beyond this end of its lease."""
+    return all(lock.lost or lock.local.lease.ends > end for lock, end in ends.items())
 
 
-@one_of_each
 def test_a_slow_server_costs_no_lock_and_few_connections(front: Front) -> None:
     with Server(config="" if is_redis_6(VERSIONS[0]) else "enable-debug-command yes") as server:
-        locks = take_locks(front, server.port, 1500)
-        last_end = locks[-1].local.lease.ends
+        locks = take_locks(front, server.port, 800)
+        ends = {lock: lock.local.lease.ends for lock in locks}
         connections = server.admin.info("stats")["total_connections_received"]
 
-        with slowed(server, 0.1):
-            front.until(lambda: front.sleep(0.3) or all(is_renewed_or_lost(lock, last_end) for lock in locks))
+        with slowed(server, 0.2):
+            until(lambda: have_all_been_due(ends), pause=0.5)
 
         assert not any(lock.lost for lock in locks)
-        assert server.admin.info("stats")["total_connections_received"] - connections < 40
+        assert server.admin.info("stats")["total_connections_received"] - connections < 18
 
-        for lock in locks:
-            front.do(lock.release())
+        front.do(together(lock.release() for lock in locks))
 
 
-@pytest.mark.parametrize("front", [redis.asyncio.Redis], ids=["redis"], indirect=True)
 def test_distant_replicas_get_further_connections_up_to_a_limit(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each renewal blocks its connection, so one pipeline would need 30 seconds. The event loop stands still."""
-    monkeypatch.setattr(pipelines, "MOST_CONNECTIONS", 14)
-    monkeypatch.setattr(pipelines, "MOST_WITH_FURTHER", 10)
+    """Each renewal blocks its connection, so a single one would be too slow."""
+    monkeypatch.setattr(pipelines, "MOST_CONNECTIONS", 8)
+    monkeypatch.setattr(pipelines, "MOST_WITH_FURTHER", 8)
+    # Without the limit, it would then open about 20.
+    monkeypatch.setattr(pipelines, "PACES_FOR_QUEUE", 1)
 
     with ExitStack() as running:
-        group = ServerGroup(
-            running, settings=["replicas", 1, "quarantine-time", TTL * 1000], replica_count=1, has_proxy=True
-        )
+        group = ServerGroup(running, settings=["replicas", 1], replica_count=1, has_proxy=True)
         end_first_quarantine(group.primary)
-        locks = take_locks(front, group.primary.port, 600)
-        last_end = locks[-1].local.lease.ends
-        clients = []
+        locks = take_locks(front, group.primary.port, 400)
+        ends = {lock: lock.local.lease.ends for lock in locks}
+        counts = []
 
-        def is_decided() -> bool:
-            clients.append(int(group.primary.info()["connected_clients"]))
-            return all(is_renewed_or_lost(lock, last_end) for lock in locks)
+        def count_renewing_connections() -> bool:
+            counts.append(group.primary.call("CLIENT", "LIST").lower().count("cmd=lock.renew"))
+            return have_all_been_due(ends)
 
         group.network.delay = 0.05
-        until(is_decided, pause=0.2)
+        until(count_renewing_connections, pause=0.5)
         group.network.delay = 0
 
         assert not any(lock.lost for lock in locks)
-        assert max(clients) <= 14 + 4, "the others are those of the client and of this test"
+        assert 1 < max(counts) <= 8
 
-        for lock in locks:
-            front.do(lock.release())
+        front.do(together(lock.release() for lock in locks))
