@@ -1,4 +1,4 @@
-"""A primary without the setting `replicas` stops granting, because Sentinel may have replaced it.
+"""A primary without the setting `replicas` makes no new holder, because Sentinel may have replaced it.
 
 All drivers play on the same servers, with their libraries' default settings and default leases.
 """
@@ -8,21 +8,15 @@ import time
 
 from outages import Waiters, all_waits
 from registry import shared_deployment
-from silence import WATCHED_FOR, Application, excuse_slow_failover, others
-from stage import BOUND, LONG, Stage, each, until, until_promoted
+from silence import LONGEST_FAILOVER, WATCHED_FOR, Application, excuse_slow_failover, others
+from stage import BOUND, Stage, each, until, until_promoted
 
-from kit.aio import ask, info, launch
-from kit.partition import DistantGroup, distant_group
-from kit.server import Server, frozen
+from kit.aio import ask, info
+from kit.partition import distant_group
+from kit.server import Server
 
-# In seconds.
-STALL = 8
-# A background renewal is due in any time of this length, since a driver's leases begin so far apart.
-STOP_AFTER_RESTART = 2
-# Each lease is renewed within this time.
-RENEWAL_INTERVAL = 10
-# A lease that is not renewed has ended after this time.
-ABOVE_TTL = 32
+# In seconds, for a successor whose previous primary may still run.
+QUARANTINE = 50
 
 
 class Program:
@@ -33,10 +27,10 @@ class Program:
         self._application = Application(stage) if stage.supported("background") else None
         self._waiters = Waiters(stage)
 
-    async def holds_and_waits(self) -> None:
+    async def holds_and_waits(self, waits: list[int | str]) -> None:
         s = self._stage
         self._lock = await s.holding()
-        await self._waiters.add(*all_waits(s))
+        await self._waiters.add(*waits)
 
         if self._application:
             await self._application.take_locks()
@@ -44,6 +38,13 @@ class Program:
     async def renews_or_fails(self) -> None:
         """The stop may outlast the call's retries, but it must not count as the loss of the lock."""
         await self._stage.order("renew", self._lock).answers("ok", "error")
+
+    async def holds_a_default_lease(self) -> None:
+        """A client without work in the background goes on with such a lease, so that its own renewals matter."""
+        s = self._stage
+        if not self._application:
+            await s.order("release", self._lock).answers("ok")
+            self._lock = await s.holding(ttl=30_000)
 
     async def is_not_refused(self) -> None:
         """Nobody holds this lock, so a try that does not get it must fail."""
@@ -55,7 +56,7 @@ class Program:
         s = self._stage
         key = s.new_key()
 
-        await s.acquire(key=key).answers("granted", within=WATCHED_FOR + BOUND)
+        await s.acquire(key=key).answers("granted", within=LONGEST_FAILOVER + QUARANTINE + BOUND)
         assert await ask(successor, "EXISTS", key), "the old primary has granted the lock"
 
     async def keeps_its_locks(self, primary: int, end: float) -> None:
@@ -64,72 +65,49 @@ class Program:
         if self._application:
             await self._application.keeps_its_locks(primary, end)
 
+    async def has_moved_its_waiters(self) -> None:
+        if self._stage.supported("moving-requests"):
+            await self._waiters.are_queued()
+
     async def goes_on(self) -> None:
         """The holder and all waiters work with the present primary."""
         s = self._stage
-        await self._waiters.are_served()
-
         await s.order("renew", self._lock).answers("ok")
         await s.holds_and_releases(self._lock)
+
+        await self._waiters.are_served()
 
 
 async def until_stopped(primary: Server) -> None:
     await until(lambda: info(primary.port, "lock_stopped"), lambda is_stopped: is_stopped == "1")
 
 
-async def connect(stages: list[Stage], group: DistantGroup) -> None:
-    first, *rest = group.sentinels
+async def until_in_sync(primary: Server, replica: Server) -> None:
+    """Waits until the replica has all writes so far."""
+    count = await ask(primary.port, "INCR", "writes")
+    await until(lambda: ask(replica.port, "GET", "writes"), lambda seen: seen == str(count))
+
+
+async def connect(stages: list[Stage], primary: Server, sentinels: list[int]) -> None:
+    first, *rest = sentinels
     kind = f"sentinel=primary {others(rest)} defaults"
 
-    await each(stages, lambda s: s.connect_directly(group.primary.port, address=first, kind=kind))
-
-
-@shared_deployment()
-async def holders_and_waiters_outlast_a_stall_and_a_quick_restart_of_the_primary(stages: list[Stage]) -> None:
-    programs = {stage: Program(stage) for stage in stages}
-
-    async with distant_group(stages[0].server_name, down_after=LONG) as group:
-        await connect(stages, group)
-        await each(stages, lambda s: programs[s].holds_and_waits())
-
-        with frozen(group.primary):
-            renewals = asyncio.create_task(each(stages, lambda s: programs[s].renews_or_fails()))
-            await asyncio.sleep(STALL)
-
-        await renewals
-        await asyncio.sleep(RENEWAL_INTERVAL)
-        assert "this primary is stopped" in group.primary.log()
-
-        # The replica would end the stop before the clients have met it.
-        await asyncio.to_thread(group.primary.stop)
-        with frozen(group.replica):
-            await launch(group.primary)
-            await until_stopped(group.primary)
-
-            renewals = asyncio.create_task(each(stages, lambda s: programs[s].renews_or_fails()))
-            await asyncio.sleep(STOP_AFTER_RESTART)
-
-        end = time.monotonic() + ABOVE_TTL
-        await renewals
-        await each(stages, lambda s: programs[s].keeps_its_locks(group.primary.port, end))
-        await each(stages, lambda s: programs[s].goes_on())
+    await each(stages, lambda s: s.connect_directly(primary.port, address=first, kind=kind))
 
 
 @shared_deployment()
 async def holders_and_waiters_leave_a_primary_that_is_cut_off_from_its_group(stages: list[Stage]) -> None:
-    """Nobody can demote the old primary, and it goes on answering. Holders must move during the partition.
+    """Nobody can demote the old primary, and it goes on answering. Holders and waiters must move in the partition.
 
-    A waiter in PHP, and a new request through ioredis, move only when Sentinel has demoted the old primary.
+    A driver says `without=moving-requests` if its library sends requests to the old primary until that is demoted.
     """
     programs = {stage: Program(stage) for stage in stages}
 
     async with distant_group(stages[0].server_name, down_after=5000) as group:
         old, new = group.primary.port, group.replica.port
-        await connect(stages, group)
-        await each(stages, lambda s: programs[s].holds_and_waits())
-
-        await ask(old, "SET", "replicated", "yes")
-        await until(lambda: ask(new, "EXISTS", "replicated"), bool)
+        await connect(stages, group.primary, group.sentinels)
+        await each(stages, lambda s: programs[s].holds_and_waits(all_waits(s)))
+        await until_in_sync(group.primary, group.replica)
 
         began = time.monotonic()
         group.relay.partition()
@@ -145,6 +123,10 @@ async def holders_and_waiters_leave_a_primary_that_is_cut_off_from_its_group(sta
 
         await each(stages, lambda s: programs[s].keeps_its_locks(new, began + WATCHED_FOR))
         assert await info(old, "lock_stopped") == "1"
+
+        # The successor queues no request in its quarantine.
+        await until(lambda: info(new, "lock_quarantine"), lambda left: left == "0", within=QUARANTINE + BOUND)
+        await each(stages, lambda s: programs[s].has_moved_its_waiters())
 
         group.relay.heal()
         await calls

@@ -17,6 +17,7 @@ from pathlib import Path
 import bursts
 import databases
 import deployments
+import false_alarms
 import late_commands
 import lease_times
 import outages
@@ -44,6 +45,7 @@ TOPICS = [
     bursts,
     databases,
     deployments,
+    false_alarms,
     late_commands,
     lease_times,
     outages,

@@ -12,7 +12,9 @@ const features = `url,no-queue,retry_for,log,forever,db,resizable,takeover,login
 // node-redis 5 has no key prefix.
 const prefixFeature = process.argv[2] === "redis-5" ? "" : ",prefix";
 // node-redis 5.0.0 reloads its slots only after a redirection, as the README says, and sends nothing when it connects.
-const lacks = process.argv[2] === "redis-5" ? " without=slot-reloads,handshake" : "";
+const nodeRedisLacks = process.argv[2] === "redis-5" ? " without=slot-reloads,handshake" : "";
+// ioredis asks the Sentinels again only when its connection ends.
+const lacks = isIoredis ? " without=moving-requests" : nodeRedisLacks;
 
 /** By port: the program's client, and its Locks. */
 const programs = {};
