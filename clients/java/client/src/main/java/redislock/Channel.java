@@ -8,6 +8,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
@@ -61,6 +62,9 @@ final class Channel {
 
     /** A retired connection gets no new commands, and closes when nobody needs it any more. */
     private volatile boolean retired;
+
+    /** When a command last timed out. The server may only be slow, so its next reply makes the connection usable. */
+    private volatile double lastTimeout = Double.NEGATIVE_INFINITY;
 
     Channel(Driver driver, String address) {
         this.driver = driver;
@@ -134,7 +138,12 @@ final class Channel {
     }
 
     boolean isUsable() {
-        return !retired && !closed.get();
+        return !retired && !closed.get() && lastReply > lastTimeout;
+    }
+
+    /** Whether the handshake has succeeded. The connection may have ended since. */
+    boolean hasConnected() {
+        return connecting.state() == Future.State.SUCCESS;
     }
 
     boolean isClosed() {
@@ -198,8 +207,9 @@ final class Channel {
         }
 
         double idle = Clock.now() - lastReply;
-        boolean needed = !bound.isEmpty() || (servesLeases && !retired);
-        if (!needed && (retired || idle > IDLE_TIME)) {
+        boolean mayServe = isUsable() || (!retired && idle <= IDLE_TIME);
+        boolean needed = !bound.isEmpty() || (servesLeases && mayServe);
+        if (!needed && (!isUsable() || idle > IDLE_TIME)) {
             close();
         } else if (needed && idle > PING_TIME) {
             send(Command.of("PING"));
@@ -244,6 +254,9 @@ final class Channel {
         private final CompletableFuture<Reply> reply = new CompletableFuture<>();
         private final double created = Clock.now();
 
+        /** What the wire delivers. Unlike {@link #reply}, it has no timeout. */
+        private final CompletableFuture<@Nullable Object> answer = new CompletableFuture<>();
+
         /** The clock just before the write; until then, when the command began to wait for its turn. */
         private volatile double asked = Double.POSITIVE_INFINITY;
 
@@ -260,14 +273,7 @@ final class Channel {
             }
 
             asked = Clock.now();
-            pacer.add(deadline, command.due(), () -> {
-                if (retired) {
-                    fail(connectionEnded());
-                } else {
-                    write(wire);
-                }
-                return reply.thenApply(answer -> Replies.hasToken(answer.value()));
-            });
+            pacer.add(deadline, command.due(), () -> takeTurn(wire));
 
             if (command.isBatched()) {
                 pacer.sendSoon();
@@ -276,28 +282,34 @@ final class Channel {
             }
         }
 
-        private void write(Driver.Wire wire) {
+        /** The turn outlasts a timeout, so the backlog is still here when a slow server answers again. */
+        private CompletableFuture<Boolean> takeTurn(Driver.Wire wire) {
+            if (retired) {
+                fail(connectionEnded());
+                return CompletableFuture.completedFuture(false);
+            }
+
+            return write(wire) ? answer.thenApply(Replies::hasToken) : CompletableFuture.completedFuture(false);
+        }
+
+        /** Returns whether the command goes to the server. */
+        private boolean write(Driver.Wire wire) {
             if (!closed.get() && !command.beginWrite()) {
                 fail(new LockException("", "the request was withdrawn", null));
-                return;
+                return false;
+            }
+
+            if (closed.get()) {
+                fail(connectionEnded());
+                return false;
             }
 
             // This check comes last: a command that has failed as unwritten must stay unwritten.
-            if (closed.get() || reply.isDone()) {
-                fail(connectionEnded());
-                return;
+            if (reply.isDone() && !command.outlivesTimeout()) {
+                return false;
             }
 
-            var answer = new CompletableFuture<@Nullable Object>();
-            answer.whenComplete((value, error) -> {
-                lastReply = Clock.now();
-                if (error == null) {
-                    unanswered.remove(this);
-                    reply.complete(new Reply(value, asked, Channel.this));
-                } else {
-                    fail(LockException.of(error));
-                }
-            });
+            answer.whenComplete(this::receive);
 
             asked = Clock.now();
             if (asking) {
@@ -312,12 +324,31 @@ final class Channel {
                 wire.send(command.words, answer);
             }
             watchForSilence();
+            return true;
+        }
+
+        private void receive(@Nullable Object value, @Nullable Throwable error) {
+            lastReply = Clock.now();
+            if (error != null) {
+                fail(LockException.of(error));
+                return;
+            }
+
+            unanswered.remove(this);
+            var received = new Reply(value, asked, Channel.this);
+
+            // The connections of a former primary are closed, and nothing that it still says may count.
+            if (!reply.complete(received) && isUsable()) {
+                command.receiveLate(received);
+            }
         }
 
         /** A connection that still delivers the replies to earlier commands is busy, not dead. */
         void checkSilence(double now) {
             if (now >= Math.max(asked, lastReply) + command.timeout) {
-                fail(LockException.silence(command.timeout));
+                lastTimeout = now;
+                unanswered.remove(this);
+                reply.completeExceptionally(LockException.silence(command.timeout));
             }
         }
 

@@ -165,10 +165,14 @@ final class Claim {
     CompletableFuture<@Nullable Grant> renew(Route route, Channel channel, Command renewal, long leaseTime) {
         longestTtl = Math.max(longestTtl, leaseTime);
 
-        return route.send(channel, renewal).thenApply(reply -> {
-            Long fence = Replies.lowest(reply.value(), keys.size(), Replies::token);
-            return fence == null ? null : Grant.of(fence, leaseTime, reply, route.node());
-        });
+        return route.send(channel, renewal).thenApply(reply -> grantOfRenewal(reply, route, leaseTime));
+    }
+
+    /** Returns null if any of the keys is lost. */
+    @Nullable
+    Grant grantOfRenewal(Reply reply, Route route, long leaseTime) {
+        Long fence = Replies.lowest(reply.value(), keys.size(), Replies::token);
+        return fence == null ? null : Grant.of(fence, leaseTime, reply, route.node());
     }
 
     /** Makes one key shared, and tries for as long as that is wanted. Completes with the token, or null. */

@@ -2,7 +2,9 @@ package redislock;
 
 import java.util.List;
 import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import redislock.Channel.Reply;
 
 /** A command on its way to a server. */
 final class Command {
@@ -20,6 +22,7 @@ final class Command {
     private @Nullable Double deadline;
     private boolean batched;
     private double due = Double.NEGATIVE_INFINITY;
+    private @Nullable Consumer<Reply> onLateReply;
 
     /** Calls {@code isWanted} just before the command is written to a socket. False prevents the write. */
     Command(List<String> words, double timeout, BooleanSupplier isWanted) {
@@ -57,6 +60,22 @@ final class Command {
         batched = true;
         due = dueTime;
         return this;
+    }
+
+    /** Lets the command be written even after its timeout, and passes a reply that comes after it to the action. */
+    Command onLateReply(Consumer<Reply> action) {
+        onLateReply = action;
+        return this;
+    }
+
+    boolean outlivesTimeout() {
+        return onLateReply != null;
+    }
+
+    void receiveLate(Reply reply) {
+        if (onLateReply != null) {
+            onLateReply.accept(reply);
+        }
     }
 
     double due() {

@@ -24,6 +24,9 @@ final class LeaseDeadline {
     private @Nullable Future<?> alarm;
     private boolean over;
 
+    /** When the last renewal began that may shorten the lease. */
+    private double lastShortening = Double.NEGATIVE_INFINITY;
+
     LeaseDeadline(String key, double deadline, double last) {
         this.key = key;
         this.last = last;
@@ -65,7 +68,16 @@ final class LeaseDeadline {
         }
     }
 
+    /** Does nothing if a renewal that may shorten the lease has begun after {@code since}: it may have run last. */
+    synchronized void extendTo(double time, double since) {
+        if (time > deadline && lastShortening < since) {
+            moveTo(time);
+        }
+    }
+
+    /** Call it before each renewal without GT. */
     synchronized void shortenTo(double time) {
+        lastShortening = Clock.now();
         if (time < deadline) {
             moveTo(time);
         }

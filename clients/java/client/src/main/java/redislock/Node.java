@@ -52,6 +52,13 @@ final class Node {
     private final Supplier<Driver> drivers;
     private final Set<Channel> channels = ConcurrentHashMap.newKeySet();
     private final Map<Use, Channel> shared = new EnumMap<>(Use.class);
+
+    /**
+     * The connections that {@link #shared} had before. A server that runs one slow command after another may
+     * leave no time for a handshake, so a connection that has timed out is kept until its replacement has connected.
+     */
+    private final Map<Use, @Nullable Channel> previous = new EnumMap<>(Use.class);
+
     private volatile @Nullable Mailbox mailbox;
     private boolean closed;
 
@@ -61,12 +68,27 @@ final class Node {
     }
 
     synchronized Channel channel(Use use) {
+        Channel connected = lastConnected(use);
+        if (connected != null && connected.isUsable()) {
+            Channel replacement = shared.put(use, connected);
+            if (replacement != connected) {
+                replacement.retire();
+            }
+            return connected;
+        }
+
         Channel channel = shared.get(use);
         if (channel == null || !channel.isUsable()) {
             channel = openChannel();
             shared.put(use, channel);
+            previous.put(use, connected);
         }
         return channel;
+    }
+
+    private synchronized @Nullable Channel lastConnected(Use use) {
+        Channel channel = shared.get(use);
+        return channel != null && channel.hasConnected() ? channel : previous.get(use);
     }
 
     /** A connection for a command that blocks. The caller closes it. */
@@ -127,11 +149,7 @@ final class Node {
      * @param hasLeases keeps the common connection open: a server at maxclients would accept no new one
      */
     boolean maintain(boolean hasLeases) {
-        Channel common;
-        synchronized (this) {
-            common = shared.get(Use.COMMON);
-        }
-
+        Channel common = lastConnected(Use.COMMON);
         channels.forEach(channel -> channel.maintain(hasLeases && channel == common));
         return !channels.isEmpty();
     }

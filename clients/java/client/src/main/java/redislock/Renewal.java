@@ -2,6 +2,7 @@ package redislock;
 
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import redislock.Link.Route;
 import redislock.Node.Use;
@@ -18,6 +19,7 @@ final class Renewal {
 
     private double timeout = Command.ANSWER_TIME;
     private boolean neverShortens;
+    private Consumer<@Nullable Grant> onLateReply = grant -> {};
 
     Renewal(Claim claim, LeaseDeadline deadline, long ttl, Use use, @Nullable Long reclaimToken) {
         this.claim = claim;
@@ -27,8 +29,13 @@ final class Renewal {
         this.reclaimToken = reclaimToken;
     }
 
-    /** Adds GT, so that this renewal can't cut a later extension if it arrives late. */
-    Renewal inBackground(double longestSilence) {
+    /**
+     * Adds GT, so that this renewal can't cut a later extension if it arrives late.
+     *
+     * @param lateReply takes the result if it comes after this renewal has failed with a timeout
+     */
+    Renewal inBackground(double longestSilence, Consumer<@Nullable Grant> lateReply) {
+        onLateReply = lateReply;
         timeout = longestSilence;
         neverShortens = true;
         return this;
@@ -70,6 +77,7 @@ final class Renewal {
         if (neverShortens && reclaim.isEmpty()) {
             // A release can overtake a batch, so a reclaim goes alone.
             command.batched(end - ttl * 2 / 3.0);
+            command.onLateReply(reply -> onLateReply.accept(claim.grantOfRenewal(reply, route, ttl)));
         }
 
         return claim.renew(route, route.channel(use), command, ttl).whenComplete((grant, thrown) -> {

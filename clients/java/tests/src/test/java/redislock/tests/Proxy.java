@@ -87,6 +87,11 @@ final class Proxy implements AutoCloseable {
         silent.addAll(sockets);
     }
 
+    /** Refuses new connections. The present ones go on working. */
+    void refuseNewConnections() {
+        away = true;
+    }
+
     /** Ends all connections, runs the action, and accepts connections again when the client has failed to connect. */
     <T> T duringAnOutage(Callable<T> action) throws Exception {
         away = true;
