@@ -17,6 +17,7 @@ from pathlib import Path
 import bursts
 import databases
 import deployments
+import false_alarms
 import late_commands
 import lease_times
 import outages
@@ -29,6 +30,7 @@ import server_errors
 import sessions
 import several_keys
 import silence
+import slow_server
 import stops
 import versions
 from registry import SCENARIOS
@@ -43,6 +45,7 @@ TOPICS = [
     bursts,
     databases,
     deployments,
+    false_alarms,
     late_commands,
     lease_times,
     outages,
@@ -55,6 +58,7 @@ TOPICS = [
     sessions,
     several_keys,
     silence,
+    slow_server,
     stops,
     versions,
 ]

@@ -2,7 +2,9 @@ package redislock;
 
 import java.util.List;
 import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import redislock.Channel.Reply;
 
 /** A command on its way to a server. */
 final class Command {
@@ -18,6 +20,9 @@ final class Command {
     private final BooleanSupplier isWanted;
     private volatile boolean written;
     private @Nullable Double deadline;
+    private boolean batched;
+    private double due = Double.NEGATIVE_INFINITY;
+    private @Nullable Consumer<Reply> onLateReply;
 
     /** Calls {@code isWanted} just before the command is written to a socket. False prevents the write. */
     Command(List<String> words, double timeout, BooleanSupplier isWanted) {
@@ -43,6 +48,42 @@ final class Command {
     /** The same for a command on which no holder depends. */
     Command paced() {
         return paced(Double.POSITIVE_INFINITY);
+    }
+
+    /**
+     * Lets a paced command share its write with others. A later command can then overtake it, even after {@link
+     * #beginWrite}.
+     *
+     * @param dueTime before this time of the clock, the command is early, and in no hurry
+     */
+    Command batched(double dueTime) {
+        batched = true;
+        due = dueTime;
+        return this;
+    }
+
+    /** Lets the command be written even after its timeout, and passes a reply that comes after it to the action. */
+    Command onLateReply(Consumer<Reply> action) {
+        onLateReply = action;
+        return this;
+    }
+
+    boolean outlivesTimeout() {
+        return onLateReply != null;
+    }
+
+    void receiveLate(Reply reply) {
+        if (onLateReply != null) {
+            onLateReply.accept(reply);
+        }
+    }
+
+    double due() {
+        return due;
+    }
+
+    boolean isBatched() {
+        return batched;
     }
 
     /** The deadline for the {@link Pacer}; null if the command is written at once. */
