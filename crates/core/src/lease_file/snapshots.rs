@@ -69,11 +69,6 @@ impl Snapshots {
         self.number = self.number.saturating_add(1);
     }
 
-    /// The snapshot that has just begun may contain any lease that has ended, and so may the saved one.
-    pub(super) fn include_ended(&mut self) {
-        self.newest_saved = self.number;
-    }
-
     /// The dump is replaced by one that contains none of the leases that have ended.
     pub(super) fn replace_dump(&mut self) {
         self.number = self.number.saturating_add(1);
