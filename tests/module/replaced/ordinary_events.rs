@@ -1,6 +1,6 @@
 //! Events in which the primary is not replaced, and must go on granting.
 
-use super::support::{NEVER, SILENCE, assert_no_pause, freeze_machine, let_survey_pass, replicated};
+use super::support::{NEVER, SILENCE, SWITCH, assert_no_pause, freeze_machine, let_survey_pass, replicated};
 use crate::support::group::until_field;
 use crate::support::syncs::start_tool;
 use crate::support::{TIMEOUT, command_calls};
@@ -84,11 +84,14 @@ fn a_rolling_restart_and_the_removal_of_all_other_machines_cause_no_pause() {
 
         assert_no_pause(primary, || {
             for machine in [1, 2] {
+                // Two Sentinels that have just connected when a replica leaves are a sign of a failover.
+                sleep(SWITCH);
                 group.sentinels[machine].restart();
                 group.servers[machine].restart();
                 wait_in_sync(primary, &group.servers[machine]);
             }
 
+            sleep(SWITCH);
             for machine in [1, 2] {
                 group.sentinels[machine].kill9();
                 group.servers[machine].kill9();
