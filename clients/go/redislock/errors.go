@@ -122,13 +122,19 @@ func isFinal(err error) bool {
 		panicIn(err) != nil
 }
 
-// explained adds what the program's author has to change. It drops advice to send LOCK.NEXT, which is our job.
+// explained adds what the program's author has to change. It drops advice to send LOCK.NEXT or RECLAIM, which is
+// our job.
 func explained(err error) error {
+	const reclaimAdvice = ". If the conditions under RECLAIM"
+
 	switch code := codeOf(err); {
 	case code == "NOMAILBOX":
 		return serverError("NOMAILBOX the server has dropped this wait, as it does in a failover or a restart. Retry")
 	case code == "QUEUEFULL" && strings.Contains(err.Error(), "LOCK.NEXT"):
 		return serverError("QUEUEFULL the waiters and this process's unread results have reached max-waiters. Retry")
+	case code == "QUARANTINE" && strings.Contains(err.Error(), reclaimAdvice):
+		cause, _, _ := strings.Cut(err.Error(), reclaimAdvice)
+		return serverError(cause)
 	case code != "ERR":
 		return err
 	case isModuleTooOld(err):

@@ -116,8 +116,14 @@ func TestOnlyLeasesThatAreKnownToRunAreReclaimed(t *testing.T) {
 	for _, lock := range []*redislock.Lock{session, taken} {
 		go func() { refusals <- lock.Refresh(background, time.Hour, nil) }()
 	}
-	says(t, receive(t, refusals), "QUARANTINE")
-	says(t, receive(t, refusals), "QUARANTINE")
+	for range 2 {
+		refusal := receive(t, refusals)
+		says(t, refusal, "QUARANTINE")
+
+		if strings.Contains(refusal.Error(), "RECLAIM") || !redislock.IsTransient(refusal) {
+			t.Errorf("got %q, want a transient error without the advice to reclaim", refusal)
+		}
+	}
 	equal(t, reclaims.Load(), 0)
 
 	for _, lock := range []*redislock.Lock{one, two} {
