@@ -1,6 +1,6 @@
 /** The thread that renews for a blocked event loop follows its primary. */
 import assert from "node:assert/strict";
-import { describe, test } from "node:test";
+import { describe, type TestContext, test } from "node:test";
 import { BlockedHolder } from "./blocked-holder.js";
 import { newTlsListener } from "./certificates.js";
 import { promote, startTrio } from "./groups.js";
@@ -66,6 +66,19 @@ const mapAsFunction = ({ library }: Recipe) => ({ asFunction: library === "iored
 
 async function assertOnRecord({ admin }: Server, recipes: Record<string, Recipe>): Promise<void> {
   for (const key of Object.keys(recipes)) assert.equal(await admin.exists(key), 1, key);
+}
+
+/** A holder with locks on `server`, and a second primary for the Sentinel to announce. */
+async function lockThroughSentinel(t: TestContext) {
+  const [server, announced] = await Promise.all([start(), start()]);
+  const sentinel = await run(`sentinel monitor locks ${host} ${server.port} 1`);
+  t.after(() => Promise.all([server, announced, sentinel].map((node) => node.stop())));
+  for (const node of [server, announced]) await requireLogin(node);
+
+  const clients = sentinelClients("", sentinel.port, {});
+  const holder = new BlockedHolder(t);
+  await holder.lockWithEach(clients, TTL);
+  return { holder, server, announced, sentinel, clients };
 }
 
 describe("a blocked event loop", { concurrency: 3 }, () => {
@@ -152,6 +165,31 @@ describe("a blocked event loop", { concurrency: 3 }, () => {
     sentinel.process.kill("SIGSTOP");
 
     assert.deepEqual(await holder.lossesAfter(ttl), {});
+  });
+
+  const outdated: Record<string, (server: Server, primary: Server) => unknown> = {
+    dead: (server) => server.stop(),
+    silent: (server) => server.process.kill("SIGSTOP"),
+    demoted: (server, primary) => server.admin.replicaof(host, primary.port),
+  };
+
+  for (const [state, bringAbout] of Object.entries(outdated)) {
+    test(`keeps its locks while its Sentinel names a ${state} server`, async (t) => {
+      const { holder, server, announced, sentinel } = await lockThroughSentinel(t);
+
+      await bringAbout(announced, server);
+      await announce(sentinel, "locks", announced.port);
+
+      assert.deepEqual(await holder.lossesAfter(TTL), {});
+    });
+  }
+
+  test("loses the locks that the announced primary lacks, although its last server has them", async (t) => {
+    const { holder, announced, sentinel, clients } = await lockThroughSentinel(t);
+
+    await announce(sentinel, "locks", announced.port);
+
+    assert.deepEqual(Object.keys(await holder.lossesAfter(TTL)), Object.keys(clients));
   });
 
   test("keeps its locks when a cluster of one shard replaces a silent primary", async (t) => {

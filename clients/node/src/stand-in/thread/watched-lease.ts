@@ -1,5 +1,5 @@
 import { type Arg, type Endpoint, ignore } from "../../drivers/driver.js";
-import { codeOf, redirectionIn } from "../../errors.js";
+import { codeOf, NoAnswerError, redirectionIn } from "../../errors.js";
 import { validity } from "../../time.js";
 import type { Cell, Note } from "../shared-memory.js";
 import type { LoopClock } from "./loop-clock.js";
@@ -64,23 +64,41 @@ export class WatchedLease {
     this.#nextAttempt = time + this.pause;
   }
 
-  /** The lease counts as renewed when each of its keys has replied with the lease's own token. */
+  /**
+   * The only informant that answers may name a former primary. So if the announced server is unreachable or a replica,
+   * this tries the client's last server. After any other reply it does not, since a former primary may still renew.
+   */
   async renew(router: Router): Promise<void> {
-    const { keys, fence, mayFollowPrimary } = this.note;
-    const server = mayFollowPrimary ? router.primaryOf(keys[0]!) : router.lastServer;
+    const { keys, mayFollowPrimary } = this.note;
+    const { lastServer } = router;
+    const server = mayFollowPrimary ? router.primaryOf(keys[0]!) : lastServer;
+
+    const hasPrimaryAnswered = await this.#renewAt(server, router);
+    if (hasPrimaryAnswered || nameOf(server) === nameOf(lastServer)) return;
+
+    if (this.#clock.earliest() < this.deadline) await this.#renewAt(lastServer, router);
+  }
+
+  /**
+   * The lease counts as renewed when each of its keys has replied with the lease's own token. Resolves with whether a
+   * primary has answered, which is false at once if the server has yet to answer an earlier attempt.
+   */
+  async #renewAt(server: Endpoint, router: Router): Promise<boolean> {
+    const { keys, fence } = this.note;
     const name = nameOf(server);
-    if (this.#awaited.has(name) || !this.#isNoteCurrent()) return;
+    if (this.#awaited.has(name) || !this.#isNoteCurrent()) return false;
 
     const askedAt = this.#clock.earliest();
 
     this.#awaited.add(name);
-    const replies = await Promise.all(keys.map((key) => this.#renewKey(key, router, server).catch(ignore)));
+    const replies = await Promise.all(keys.map((key) => this.#renewKey(key, router, server).catch((error) => error)));
     this.#awaited.delete(name);
 
-    if (askedAt < this.#renewedAt || !replies.every((reply) => reply === fence)) return;
-
-    this.#renewedAt = askedAt;
-    this.source.cell.reportRenewal(this.source.version, askedAt);
+    if (askedAt >= this.#renewedAt && replies.every((reply) => reply === fence)) {
+      this.#renewedAt = askedAt;
+      this.source.cell.reportRenewal(this.source.version, askedAt);
+    }
+    return replies.some(isFromPrimary);
   }
 
   /** Follows one redirection of a cluster, whose slot has moved or is migrating. */
@@ -140,4 +158,8 @@ function askerOf(router: Router, server: Endpoint, isMigrating = false): Ask {
     if (isMigrating) connection.ask(["ASKING"]).catch(ignore);
     return connection.ask(command);
   };
+}
+
+function isFromPrimary(reply: unknown): boolean {
+  return !(reply instanceof NoAnswerError) && codeOf(reply) !== "READONLY";
 }
