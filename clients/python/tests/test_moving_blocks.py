@@ -7,7 +7,7 @@ import threading
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from typing import Annotated, Any
 
 import fastapi
@@ -49,6 +49,12 @@ def stacked_block(lock: Any) -> Generator[int]:
         yield stack.enter_context(lock).fence
 
 
+def closed_block(lock: Any) -> Generator[int]:
+    stack = ExitStack()
+    yield stack.enter_context(lock).fence
+    stack.close()
+
+
 def finish(block: Generator[int]) -> None:
     assert next(block, None) is None
 
@@ -70,7 +76,7 @@ def test_a_block_that_ends_in_another_thread_releases_its_lock(
     assert not fences(one_server)
 
 
-@pytest.mark.parametrize("block", [plain_block, stacked_block])
+@pytest.mark.parametrize("block", [plain_block, stacked_block, closed_block])
 @pytest.mark.parametrize("thread_local", [True, False])
 def test_blocks_that_share_a_semaphore_each_release_their_own_lease(
     one_server: Server, workers: tuple[Worker, Worker], block: Callable[..., Generator[int]], thread_local: bool
@@ -170,6 +176,24 @@ def test_of_several_blocks_that_are_passed_on_by_hand_none_is_guessed(
     assert len(fences(one_server)) == 2
 
 
+def test_a_block_that_was_released_early_leaves_the_next_lease(
+    one_server: Server, workers: tuple[Worker, Worker]
+) -> None:
+    lock = redislock.Lock(one_server.admin, KEY)
+    of_anna = ExitStack()
+
+    def enter_and_release() -> None:
+        of_anna.enter_context(lock)
+        lock.release()
+
+    workers[0](enter_and_release)
+
+    with lock:
+        with pytest.raises(LockError):
+            workers[1](of_anna.close)
+        assert lock.owned()
+
+
 def test_a_plain_release_in_another_thread_is_still_refused(one_server: Server, workers: tuple[Worker, Worker]) -> None:
     lock = redislock.Lock(one_server.admin, KEY)
 
@@ -223,6 +247,27 @@ def test_an_async_generator_that_another_task_closes_leaves_the_next_lease(one_s
                 with pytest.raises(LockNotOwnedError):
                     await asyncio.ensure_future(late.aclose())
                 assert await lock.owned()
+
+    asyncio.run(main())
+
+
+def test_an_async_generator_that_closes_its_stack_releases_its_own_lease(one_server: Server) -> None:
+    async def stream(lock: Any) -> AsyncGenerator[None]:
+        stack = AsyncExitStack()
+        await stack.enter_async_context(lock)
+        yield
+        await stack.aclose()
+
+    async def main() -> None:
+        async with redislock.asyncio.Redis(port=one_server.port) as client:
+            lock = client.lock(KEY, limit=2)
+            earlier = stream(lock)
+            await asyncio.ensure_future(anext(earlier))
+
+            async with lock:
+                own_fence = lock.fence
+                await anext(earlier, None)
+                assert fences(one_server) == [own_fence]
 
     asyncio.run(main())
 
