@@ -19,6 +19,7 @@ from kit.waiting import until
 from servers import Server, end_first_quarantine
 
 import redislock
+from redislock._connecting import runtime_interface
 from redislock._holding import pipelines
 
 pytestmark = pytest.mark.parametrize("front", [redis.asyncio.Redis], ids=["redis"], indirect=True)
@@ -77,6 +78,26 @@ def test_a_slow_server_costs_no_lock_and_few_connections(front: Front) -> None:
         assert server.admin.info("stats")["total_connections_received"] - connections < 18
 
         front.do(together(lock.release() for lock in locks))
+
+
+def test_a_renewal_counts_although_a_later_reply_is_missing(
+    front: Front, one_server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send_all = runtime_interface.Connection.send_all
+
+    async def drop_last_renewal(connection: runtime_interface.Connection, commands: list[Any]) -> None:
+        await send_all(connection, commands[:-1] if commands[-1][0] == "LOCK.RENEW" else commands)
+
+    locks = take_locks(front, one_server.port, 50)
+    ends = {lock: lock.local.lease.ends for lock in locks}
+
+    with monkeypatch.context() as patches:
+        patches.setattr(runtime_interface.Connection, "send_all", drop_last_renewal)
+        until(lambda: any(lock.lost or lock.local.lease.ends > end for lock, end in ends.items()), pause=0.1)
+
+    assert not any(lock.lost for lock in locks)
+
+    front.do(together(lock.release() for lock in locks))
 
 
 def test_distant_replicas_get_further_connections_up_to_a_limit(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:

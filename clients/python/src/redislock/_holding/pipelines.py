@@ -89,8 +89,11 @@ class Pipelines:
             seconds_each = await self._send(connection, leases)
 
             # With a single lease, the next pipeline could measure nothing.
-            depth = max(2, int(pace / max(seconds_each, pace / MOST_DEPTH)))
-            wanted = math.ceil(len(self._queue) / (PACES_FOR_QUEUE * depth))
+            leases_per_pace = max(2, int(pace / max(seconds_each, pace / MOST_DEPTH)))
+            # A few replies may arrive together by chance. A long pipeline to distant replicas would outlast its leases.
+            depth = min(leases_per_pace, 2 * depth)
+
+            wanted = math.ceil(len(self._queue) / (PACES_FOR_QUEUE * leases_per_pace))
             self._open_further(min(wanted - self._open, MOST_AT_ONCE))
 
     def _take(self, count: int) -> list[Lease]:
