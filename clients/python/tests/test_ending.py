@@ -7,6 +7,7 @@ import sys
 from asyncio import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import pytest
@@ -123,6 +124,20 @@ def test_a_cancellation_from_outside_leaves_a_block_with_on_lost(one_server: Ser
             assert not await lock.owned()
 
             asyncio.get_running_loop().call_soon(task.cancel)
+            await asyncio.Event().wait()
+
+    with pytest.raises(CancelledError, match="is lost"):
+        asyncio.run(work())
+
+
+def test_a_cancellation_that_on_lost_only_schedules_leaves_the_block(one_server: Server) -> None:
+    async def work() -> None:
+        schedule_cancel = partial(asyncio.get_running_loop().call_soon_threadsafe, asyncio.current_task().cancel)
+        client = redislock.asyncio.Redis(port=one_server.port)
+
+        async with client, client.lock(KEY, on_lost=schedule_cancel) as lock:
+            one_server.call("LOCK.BREAK", KEY)
+            assert not await lock.owned()
             await asyncio.Event().wait()
 
     with pytest.raises(CancelledError, match="is lost"):
