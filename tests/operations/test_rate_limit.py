@@ -1,4 +1,4 @@
-"""Short jobs behind a proxy that limits the rate of connections, as in docs/versions.md.
+"""Short jobs behind a proxy that limits the rate of connections, as in docs/libraries.md.
 
 The jobs need 3.5 of the 5 connections that the proxy accepts each second. While the server stalls, they open further
 ones. If those are too many, the proxy's queue gets so long that all later jobs do the same, and it never drains.

@@ -1,4 +1,4 @@
-"""The lock of docs/any-client.md, with Debian's ruby-redis."""
+"""The lock of docs/libraries.md, with Debian's ruby-redis."""
 
 import re
 import subprocess
@@ -13,7 +13,7 @@ from kit.proxy import Proxy
 from kit.server import Server
 from kit.waiting import until
 
-LOCK, USE = re.findall(r"```ruby\n(.*?)```", (ROOT / "docs/any-client.md").read_text(), re.DOTALL)
+LOCK, USE = re.findall(r"```ruby\n(.*?)```", (ROOT / "docs/libraries.md").read_text(), re.DOTALL)
 KEY = "lock:order:42"
 
 

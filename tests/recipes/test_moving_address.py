@@ -1,4 +1,4 @@
-"""The remedies of docs/versions.md for clients that stay at the old primary behind HAProxy, and the failure without."""
+"""The remedies of docs/libraries.md for clients that stay at the old primary behind HAProxy, and the failure without."""
 
 import subprocess
 from collections.abc import Callable, Iterator
@@ -119,7 +119,7 @@ def application(library: str, port: int, option: str = "") -> Iterator[Callable[
 
 @pytest.mark.parametrize("remedy", [SHUTDOWN_SESSIONS, CLIENT_KILL, RECONNECT_ON_ERROR])
 def test_the_manual_has_the_tested_remedy(remedy: str) -> None:
-    assert f"`{remedy}`" in (ROOT / "docs/versions.md").read_text()
+    assert f"`{remedy}`" in (ROOT / "docs/libraries.md").read_text()
 
 
 def test_node_fails_until_the_old_primary_closes_its_connections(running: ExitStack) -> None:

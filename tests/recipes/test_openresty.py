@@ -1,4 +1,4 @@
-"""What docs/any-client.md says about OpenResty, with its Lua module and Redis client in Debian's nginx."""
+"""What docs/libraries.md says about OpenResty, with its Lua module and Redis client in Debian's nginx."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from kit.ports import free_port
 from kit.server import Server
 from kit.waiting import until
 
-PAGE = (ROOT / "docs/any-client.md").read_text()
+PAGE = (ROOT / "docs/libraries.md").read_text()
 [IS_TOKEN] = re.findall(r"```lua\n(.*?)```", PAGE, re.DOTALL)
 [FORMAT] = re.findall(r"`(string\.format.*?)`", PAGE)
 
