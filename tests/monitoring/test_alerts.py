@@ -20,7 +20,7 @@ def test_the_alerts_fire_when_they_should() -> None:
 
 def test_the_manual_lists_each_alert_with_its_severity() -> None:
     defined = re.findall(r"- alert: (\w+).*?severity: (\w+)", RULES, re.DOTALL)
-    listed = re.findall(r"^\| `(Redislock\w+)` \| (\w+) \|", (ROOT / "docs/monitoring.md").read_text(), re.MULTILINE)
+    listed = re.findall(r"^\| `(Redislock\w+)` \| (\w+) \|", (ROOT / "docs/operate.md").read_text(), re.MULTILINE)
 
     assert defined
     assert sorted(listed) == sorted(defined)

@@ -1,4 +1,4 @@
-"""The rolling restart of docs/maintenance.md with the stop hook. Its steps are in the order of the page."""
+"""The rolling restart of docs/operate.md. Its steps are in the order of the page."""
 
 import re
 from collections.abc import Awaitable, Callable
@@ -8,7 +8,7 @@ from nodes import Node
 
 from kit.paths import ROOT
 
-SECTION = (ROOT / "docs/maintenance.md").read_text().partition("## Rolling restart")[2].partition("\n## ")[0]
+SECTION = (ROOT / "docs/operate.md").read_text().partition("## Rolling restart")[2].partition("\n## ")[0]
 STEPS = re.findall(r"^\d\. \*\*(\w+)\*\*", SECTION, re.MULTILINE)
 MODULE_LINES = re.compile(r"^(loadmodule |lock\.).*\n", re.MULTILINE)
 

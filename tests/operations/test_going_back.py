@@ -1,4 +1,4 @@
-"""The steps of docs/maintenance.md that upgrade from the last release, and go back to it."""
+"""The steps of docs/operate.md that upgrade from the last release, and go back to it."""
 
 import shutil
 from pathlib import Path
@@ -57,7 +57,7 @@ async def test_a_lease_that_the_last_release_has_ended_does_not_return(site: Sit
     # After a clean stop, the file may say that it is not needed.
     await until("the file has the lease", has_entry)
     server.server.kill()
-    assert (await run_block(server, "maintenance", "Delete the lease file")).status == 0
+    assert (await run_block(server, "operate", "Delete the lease file")).status == 0
     install(LAST_MODULE, site)
     await server.start()
 

@@ -1,4 +1,4 @@
-"""The steps of docs/recovery.md for a group that has lost two of its three machines."""
+"""The steps of docs/repair.md for a group that has lost two of its three machines."""
 
 import asyncio
 from contextlib import suppress
@@ -161,13 +161,13 @@ async def start_machine(deployment: Deployment, server: Node) -> None:
 async def promote_the_survivor(deployment: Deployment, survivor: Node) -> None:
     if isinstance(deployment, SentinelGroup):
         _, receiver = machine_of(deployment, survivor)
-        [command] = redis_commands("recovery", "Promote the survivor under Sentinel")
+        [command] = redis_commands("repair", "Promote the survivor under Sentinel")
 
         # Sentinel waits this long before it repoints a replica that returns. The tests' usual value is 3 minutes.
         await receiver.ask("SENTINEL", "SET", "locks", "failover-timeout", 10_000)
     else:
         receiver = survivor
-        [command] = redis_commands("recovery", "Promote the survivor in a cluster")
+        [command] = redis_commands("repair", "Promote the survivor in a cluster")
 
     async def is_promoted() -> bool:
         if await survivor.is_primary():

@@ -1,4 +1,4 @@
-"""The ways to move slots in docs/cluster.md, and the faults of which that page warns."""
+"""The ways to move slots in docs/operate.md, and the faults of which that page warns."""
 
 import asyncio
 import re
@@ -53,7 +53,7 @@ class Migration:
         }
 
         examples = "|".join(map(re.escape, replacements))
-        script = re.sub(examples, lambda found: replacements[found[0]], shell_block("cluster", title))
+        script = re.sub(examples, lambda found: replacements[found[0]], shell_block("operate", title))
         assert "10.0.0." not in script, "the manual has an address that this test does not replace"
 
         return await run("sh", "-ec", script, REDISCLI_AUTH=PASSWORD)

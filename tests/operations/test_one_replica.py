@@ -1,4 +1,4 @@
-"""The procedures of docs/maintenance.md for a group or shard that has only one replica."""
+"""The procedures of docs/operate.md for a group or shard that has only one replica."""
 
 import pytest
 from groups import Cluster, Deployment, SentinelGroup, permissions

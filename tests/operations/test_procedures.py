@@ -1,6 +1,7 @@
-"""The procedures of docs/maintenance.md, and what the two scripts do where a switch is not possible."""
+"""The procedures of docs/operate.md, and what the two scripts do where a switch is not possible."""
 
 import asyncio
+import re
 import shutil
 from contextlib import closing
 
@@ -188,7 +189,7 @@ async def test_a_coordinated_sentinel_failover_begins_no_quarantine(site: Site) 
     group = SentinelGroup(site)
     await group.start()
     old = group.servers[0]
-    [command] = redis_commands("sentinel", "Fail over on Valkey 9")
+    [command] = redis_commands("setup", "Fail over on Valkey 9")
 
     async with under_load(group):
         await until("the failover begins", lambda: group.sentinels[0].ask(*command))
@@ -229,6 +230,16 @@ async def set_replicas(group: SentinelGroup, count: int) -> Node:
     return primary
 
 
+async def reset_sentinels(group: SentinelGroup) -> None:
+    """Makes the Sentinels forget a replica that has just stopped, after the wait that the page prints."""
+    page = (ROOT / "docs/operate.md").read_text()
+    [seconds] = re.findall(r"Wait (\d+) seconds, and then send `SENTINEL RESET locks`", page)
+    await asyncio.sleep(int(seconds))
+
+    for sentinel in group.sentinels:
+        await sentinel.ask("SENTINEL", "RESET", "locks")
+
+
 @pytest.mark.on_every_server
 async def test_more_and_fewer_replicas(site: Site) -> None:
     group = SentinelGroup(site)
@@ -245,8 +256,7 @@ async def test_more_and_fewer_replicas(site: Site) -> None:
 
         await third.stop()
         group.servers.remove(third)
-        for sentinel in group.sentinels:
-            await sentinel.ask("SENTINEL", "RESET", "locks")
+        await reset_sentinels(group)
         primary = await set_replicas(group, 2)
 
     await primary.ask("LOCK.QUARANTINE", "END")
@@ -382,8 +392,8 @@ async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: 
 
         hook = await primary.script("stop-hook.sh", **login)
         assert (hook.status, "rename-command" in hook.output, "ACL" in hook.output) == (1, True, False), hook
-        assert "See docs/stop-hook.md" in hook.output
-        assert "`CONFIG is disabled or renamed`" in (ROOT / "docs/stop-hook.md").read_text()
+        assert "See docs/repair.md" in hook.output
+        assert "`CONFIG is disabled or renamed`" in (ROOT / "docs/repair.md").read_text()
 
         # The page says to delete the line.
         await primary.stop()

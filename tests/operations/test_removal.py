@@ -98,16 +98,16 @@ async def test_removal_from_an_old_backup(site: Site) -> None:
     whole = backup.read_bytes()
 
     backup.unlink()
-    missing = await run_block(node, "maintenance", "Make a backup plain")
+    missing = await run_block(node, "operate", "Make a backup plain")
     assert missing.status != 0, missing
     assert not backup.exists()
 
     backup.write_bytes(whole[:-20])
-    damaged = await run_block(node, "maintenance", "Make a backup plain")
+    damaged = await run_block(node, "operate", "Make a backup plain")
     assert damaged.status == 1, damaged
 
     backup.write_bytes(whole)
-    intact = await run_block(node, "maintenance", "Make a backup plain")
+    intact = await run_block(node, "operate", "Make a backup plain")
     assert intact.status == 0, intact
 
     await node.start()

@@ -1,4 +1,4 @@
-"""The two repairs of an append-only file in docs/recovery.md: of a damaged file, and of a torn transaction."""
+"""The two repairs of an append-only file in docs/repair.md: of a damaged file, and of a torn transaction."""
 
 import os
 import re
@@ -73,7 +73,7 @@ async def crash_in_a_transaction(server: Node) -> None:
 
 async def repair(server: Node, limits: str = "") -> Outcome:
     """Runs the page's commands as an operator who agrees to every question."""
-    commands = block_for(server, "recovery", "Repair the AOF")
+    commands = block_for(server, "repair", "Repair the AOF")
     return await run_commands(server, f"{limits}\nyes | {{\n{commands}\n}}")
 
 

@@ -1,14 +1,11 @@
-"""The rolling restart of docs/maintenance.md without the stop hook, and the conditions that the page names."""
+"""What a restart costs a group with the setting `replicas` if the stop hook does not run."""
 
 import pytest
-from groups import SentinelGroup, shell_block
+from groups import SentinelGroup
 from hook_faults import configure_sentinels
 from load import answer_to, begins_a_quarantine, under_load
-from machines import run_commands
 from nodes import Node, Site
 from slow_replicas import GroupWithSlowLinks
-
-OTHER_SERVER = "REDISLOCK_HOST=10.0.0.2"
 
 
 async def use_the_manuals_detection_time(group: SentinelGroup) -> None:
@@ -20,15 +17,9 @@ async def use_the_manuals_detection_time(group: SentinelGroup) -> None:
 
 
 async def stop_without_hook(server: Node, other: Node) -> None:
-    """Runs the commands of the page. `other` is the server that they ask."""
-    stop, wait = shell_block("maintenance", "Stop without the hook").splitlines()
-
-    assert stop == "systemctl stop redis-server"
+    """Stops the server, and waits until `other` is ready. If a primary has stopped, that takes a failover."""
     await server.stop()
-
-    assert OTHER_SERVER in wait
-    outcome = await run_commands(server, wait.replace(OTHER_SERVER, f"REDISLOCK_PORT={other.port}"))
-    assert outcome.status == 0, outcome
+    await other.becomes_ready()
 
 
 @pytest.mark.on_every_server

@@ -1,4 +1,4 @@
-"""The restore of docs/recovery.md on a single server, and its failures. test_cold_start.py restores a group."""
+"""The restore of docs/repair.md on a single server, and its failures. test_cold_start.py restores a group."""
 
 import os
 import stat
@@ -34,12 +34,12 @@ async def stopped_server_with_a_backup(site: Site, appendonly: str = "yes") -> N
 
 
 async def move_data_away(server: Node) -> None:
-    outcome = await run_block(server, "recovery", "Move the data away")
+    outcome = await run_block(server, "repair", "Move the data away")
     assert outcome.status == 0, outcome
 
 
 def installation_for(server: Node) -> str:
-    return block_for(server, "recovery", "Install the backup")
+    return block_for(server, "repair", "Install the backup")
 
 
 async def install_backup(server: Node) -> None:
@@ -158,7 +158,7 @@ async def test_a_restore_without_an_aof(site: Site) -> None:
     server = await stopped_server_with_a_backup(site, appendonly="no")
     await move_data_away(server)
 
-    commands = shell_block("recovery", "On Redis 6.2, install the backup").replace("appendonly.aof", "dump.rdb")
+    commands = shell_block("repair", "On Redis 6.2, install the backup").replace("appendonly.aof", "dump.rdb")
     assert await run_commands(server, commands) == Outcome(0, f"{INSTALLED}\n")
 
     await starts_with_the_backup(server)

@@ -31,7 +31,7 @@ def restart_all(group: Group, module_line: str) -> None:
     """A rolling restart that replaces all of the module's configuration."""
     for host in [*group.replicas(), group.primary()]:
         host.run(f"""
-            {manual.block("maintenance.md", "export REDISCLI_AUTH")}
+            {manual.block("operate.md", "export REDISCLI_AUTH")}
             systemctl stop {group.unit}
             sed --in-place -e '/^lock\\./d' -e 's|^loadmodule.*|{module_line}|' {manual.server_file(host)}
             systemctl start {group.unit}
@@ -54,7 +54,7 @@ def write_plain_files(host: Host) -> None:
 
 
 def remove_module(group: Group) -> None:
-    """The procedure of maintenance.md, with the scripts left in place."""
+    """The procedure of operate.md, with the scripts left in place."""
     for host in group.hosts:
         ask(host, "CONFIG", "SET", "lock.retire", "yes")
         ask(host, "CONFIG", "REWRITE")
@@ -126,7 +126,8 @@ def test_the_hook_finds_a_server_that_does_not_listen_on_loopback(stopped_group:
 def test_the_setup_of_the_manual_is_sound(group: Group) -> None:
     host = group.primary()
 
-    assert host.run(manual.for_group(host, manual.block("setups.md", "REDISCLI_AUTH"))) == ""
+    doctor = manual.block("setup.md", "REDISCLI_AUTH=a-long-password redislock doctor")
+    assert host.run(manual.for_group(host, doctor)) == ""
     assert manual.is_drop_in_listed(host)
     with pytest.raises(ServerError, match="NOAUTH"):
         ping_sentinel_without_password(host)

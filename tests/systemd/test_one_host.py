@@ -30,7 +30,7 @@ def test_a_reboot_and_a_crash_of_the_primary(group: Group) -> None:
 
 def test_the_rolling_restart_of_the_manual(group: Group) -> None:
     beginnings = ["export REDISCLI_AUTH", "/usr/share/redislock/stop-hook.sh", "systemctl start redis-server"]
-    steps = "".join(manual.block("maintenance.md", beginning) for beginning in beginnings)
+    steps = "".join(manual.block("operate.md", beginning) for beginning in beginnings)
 
     with costing_nothing(group, "the rolling restart"):
         for host in [*group.replicas(), group.primary()]:
