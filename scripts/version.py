@@ -53,7 +53,8 @@ PLACES = [
     Place("clients/java/README.md", MAVEN_ARTIFACT),
     Place("clients/java/README.md", rf"redislock:redislock-\w+:{VERSION}"),
     Place("packaging/kubernetes.yaml", rf"image: redislock:{VERSION}"),
-    Place("docs/charts.md", rf"(?:\bredislock(?:-modules)?:|\btag: ){VERSION}"),
+    Place("docs/examples/init-container.yaml", rf"\bredislock-modules:{VERSION}"),
+    Place("docs/examples/charts/*.yaml", rf"(?:\bredislock(?:-modules)?:|\btag: ){VERSION}"),
     Place("docs/containers.md", rf"\bredislock(?:-modules)?:{VERSION}"),
 ]
 

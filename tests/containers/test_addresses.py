@@ -16,7 +16,7 @@ import pytest
 from kit.paths import MODULE, ROOT, TOOL, VERSIONS, server_program
 from kit.waiting import until
 
-MANUAL = (ROOT / "docs/setups.md").read_text()
+MANUAL = (ROOT / "docs/setup.md").read_text()
 PASSWORD = "a-long-password"
 SENTINEL_PASSWORD = "a-sentinel-password"
 SERVER = server_program(VERSIONS[0])

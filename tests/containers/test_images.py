@@ -295,8 +295,7 @@ def test_sentinel_and_the_tools_still_work(container: Container) -> None:
 
 
 def test_the_init_container_of_the_manual_copies_the_module(store: Store, modules_image: str, tmp_path: Path) -> None:
-    (example,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/containers.md").read_text(), re.DOTALL)
-    pod = yaml.safe_load(example)
+    pod = yaml.safe_load((ROOT / "docs/examples/init-container.yaml").read_text())
     (init,), (server,) = pod["initContainers"], pod["containers"]
     (mount,) = init["volumeMounts"]
     assert mount in server["volumeMounts"]

@@ -24,7 +24,7 @@ def test_it_has_these_files() -> None:
 
 
 def test_the_manual_installs_its_scripts_and_monitoring_files(tmp_path: Path) -> None:
-    lines = (ROOT / "docs/install.md").read_text().splitlines()
+    lines = (ROOT / "docs/setup.md").read_text().splitlines()
     commands = [line.removeprefix("sudo ") for line in lines if line.startswith("sudo install ")]
 
     output("sh", "-ec", "\n".join(commands).replace(" /usr/", f" {tmp_path}/"), cwd=FOLDER)

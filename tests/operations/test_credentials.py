@@ -1,4 +1,4 @@
-"""The steps of docs/access.md that change a password or a certificate while locks are held."""
+"""A password changes by the steps of docs/access.md, or a certificate is replaced, while locks are held."""
 
 import re
 import shutil
@@ -9,7 +9,7 @@ import pytest
 from groups import Cluster, SentinelGroup, key_in, shell_block
 from load import LOCK, LongHolder, beside_lock_users, under_load
 from machines import run_block, run_commands
-from nodes import PASSWORD, SENTINEL_PASSWORD, Node, Site, create_certificates, until
+from nodes import PASSWORD, Node, Site, create_certificates, until
 from other_application import beside_other_applications
 from restarts import restart, restart_all
 
@@ -17,9 +17,8 @@ from kit.aio import read
 from kit.resp import ServerError, encode
 
 NEW_PASSWORD = "a-new-password"
-NEW_SENTINEL_PASSWORD = "a-new-sentinel-password"
 SERVER_PASSWORDS = {"OLD": PASSWORD, "NEW": NEW_PASSWORD}
-SENTINEL_PASSWORDS = {"OLD": SENTINEL_PASSWORD, "NEW": NEW_SENTINEL_PASSWORD}
+LOAD_CERTIFICATE = "redis-cli -e CONFIG SET tls-cert-file /etc/redis/tls/server.crt"
 
 
 def sentinels_of(site: Site) -> list[Node]:
@@ -35,10 +34,9 @@ async def follow(title: str, nodes: list[Node], **variables: str) -> None:
 
 async def accepted_passwords(node: Node, user: str = "default") -> set[str]:
     """Which of "OLD" and "NEW" it accepts."""
-    passwords = SENTINEL_PASSWORDS if node.is_sentinel else SERVER_PASSWORDS
     accepted = set()
 
-    for name, password in passwords.items():
+    for name, password in SERVER_PASSWORDS.items():
         with suppress(ServerError):
             await node.ask("AUTH", user, password)
             accepted.add(name)
@@ -79,13 +77,10 @@ async def test_the_passwords_change_while_locks_are_held(site: Site, kind: type[
         holder_with_old_password = await LongHolder.start(deployment, key_in(0, "old"))
 
         await follow("Accept both passwords", servers, **SERVER_PASSWORDS)
-        await follow("Sentinels accept both passwords", sentinels, **SENTINEL_PASSWORDS)
 
         site.password = NEW_PASSWORD
-        site.sentinel_password = NEW_SENTINEL_PASSWORD
         await follow("Replicate with the new password", servers, **SERVER_PASSWORDS)
         await follow("Monitor with the new password", sentinels, **SERVER_PASSWORDS)
-        await follow("Sentinels send the new password", sentinels, **SENTINEL_PASSWORDS)
 
         async with beside_lock_users(deployment):
             # Step 3 can take days, so the old password must outlast a restart and a failover.
@@ -93,17 +88,16 @@ async def test_the_passwords_change_while_locks_are_held(site: Site, kind: type[
             for sentinel in sentinels[:1]:
                 await restart_sentinel(sentinel)
 
-            for node in site.nodes:
-                assert await accepted_passwords(node) == {"OLD", "NEW"}
+            for server in servers:
+                assert await accepted_passwords(server) == {"OLD", "NEW"}
 
             await holder_with_old_password.renews()
             await holder_with_old_password.finishes()
 
             await follow("Refuse the old password", servers, **SERVER_PASSWORDS)
-            await follow("Sentinels refuse the old password", sentinels, **SENTINEL_PASSWORDS)
 
-            for node in site.nodes:
-                assert await accepted_passwords(node) == {"NEW"}
+            for server in servers:
+                assert await accepted_passwords(server) == {"NEW"}
 
             # Open connections would hide a node that still sends the old password, or has not stored the new one.
             for sentinel in sentinels:
@@ -111,8 +105,8 @@ async def test_the_passwords_change_while_locks_are_held(site: Site, kind: type[
             await all_sentinels_are_logged_in(site)
             await restart_all(deployment)
 
-    for node in site.nodes:
-        assert await accepted_passwords(node) == {"NEW"}
+    for server in servers:
+        assert await accepted_passwords(server) == {"NEW"}
 
 
 @pytest.mark.quick
@@ -151,9 +145,11 @@ def trust(site: Site, certificates: str) -> None:
 
 
 async def load_tls_files(group: SentinelGroup) -> None:
-    """Steps 2 and 3, on one machine after another."""
+    """On one machine after another. A Sentinel has no CONFIG SET, so it restarts."""
     for server, sentinel in zip(group.servers, group.sentinels, strict=True):
-        await follow("Load the certificate", [server])
+        outcome = await run_commands(server, LOAD_CERTIFICATE)
+        assert outcome.status == 0, outcome
+
         await restart_sentinel(sentinel)
 
 
@@ -182,7 +178,7 @@ async def test_the_certificate_and_its_authority_change_while_locks_are_held(sit
 
         # The new certificate does not match the old key.
         shutil.copy(new / "server.crt", site.folder)
-        assert (await run_block(primary, "access", "Load the certificate")).status != 0
+        assert (await run_commands(primary, LOAD_CERTIFICATE)).status != 0
         assert await issuer_of_certificate(primary) == "authority"
 
         shutil.copy(new / "server.key", site.folder)

@@ -1,4 +1,4 @@
-"""The steps of docs/existing-servers.md, on servers that have data and another application."""
+"""The steps for existing servers in docs/setup.md, on servers that have data and another application."""
 
 import asyncio
 import re
@@ -16,7 +16,7 @@ from sender import Sender
 
 from kit.paths import MODULE, ROOT
 
-PAGE = (ROOT / "docs/existing-servers.md").read_text()
+PAGE = (ROOT / "docs/setup.md").read_text()
 OLD_SERVERS = ("redis-6.2", "redis-7.0")
 OLD_KEYS = 20
 """How many keys each shard has before the first step."""

@@ -1,4 +1,4 @@
-"""`make install` and `make uninstall`, as in docs/install.md, below a temporary folder."""
+"""`make install` and `make uninstall`, as in docs/setup.md, below a temporary folder."""
 
 import os
 import re

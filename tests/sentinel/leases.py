@@ -41,11 +41,11 @@ class Load(threading.Thread):
 
 
 def module_settings() -> list[str]:
-    """The module's arguments in docs/setups.md. Others in the variable SETTINGS show what happens without one."""
+    """The module's arguments in docs/setup.md. Others in the variable SETTINGS show what happens without one."""
     if "SETTINGS" in os.environ:
         return os.environ["SETTINGS"].split()
 
-    lines: list[str] = re.findall(r"^loadmodule \S+ (.*)", (ROOT / "docs/setups.md").read_text(), re.MULTILINE)
+    lines: list[str] = re.findall(r"^loadmodule \S+ (.*)", (ROOT / "docs/setup.md").read_text(), re.MULTILINE)
     return next(line for line in lines if "replicas 2" in line).split()
 
 
