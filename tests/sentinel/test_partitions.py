@@ -1,7 +1,7 @@
 """Twenty partitions under load, which heal just after Sentinel's promotion.
 
 The old primary then gets a majority back for a moment, from the replica that Sentinel has not moved yet. It must not
-confirm a lease of ten minutes in that moment. The servers have the settings of docs/setups.md.
+confirm a lease of ten minutes in that moment. The servers have the settings of docs/setup.md.
 """
 
 import contextlib
