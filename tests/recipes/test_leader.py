@@ -1,4 +1,4 @@
-"""The leader recipe of docs/patterns.md, in each language."""
+"""The leader recipe of docs/patterns.md, and its examples in the other languages."""
 
 import re
 import subprocess
@@ -8,89 +8,51 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
-from conftest import NODE
+from building import EXAMPLES, Command, build
 
 from kit.paths import ROOT, TARGET
 from kit.server import Server
 from kit.waiting import until
 
 SECTION = (ROOT / "docs/patterns.md").read_text().partition("\n## A leader\n")[2]
-RECIPES = dict(re.findall(r"```(\w+)\n(.*?)```", SECTION, re.DOTALL))
+[RECIPE] = re.findall(r"```python\n(.*?)```", SECTION, re.DOTALL)
+LEADERS = EXAMPLES / "leader"
 # In seconds. It is longer than any library's default wait, and than its default time for retries.
 OUTAGE = 12
 
-Command = list[str | Path]
-
-
-def program(language: str, name: str, folder: Path) -> Path:
-    """Writes the recipe into the program that surrounds it."""
-    frame = (Path(__file__).with_name("leaders") / f"{name}.in").read_text()
-    file = folder / name
-    file.write_text(frame.replace("RECIPE\n", RECIPES[language]))
-
-    return file
-
 
 def python(folder: Path) -> Command:
-    return [sys.executable, program("python", "leader.py", folder)]
+    """Writes the recipe into the program that surrounds it."""
+    frame = (Path(__file__).with_name("leaders") / "leader.py.in").read_text()
+    source = folder / "leader.py"
+    source.write_text(frame.replace("RECIPE\n", RECIPE))
+
+    return build(source, folder)
 
 
-def node(folder: Path) -> Command:
-    (folder / "node_modules").symlink_to(NODE / "node_modules")
-    (folder.parent / "node_modules").symlink_to(NODE.parent / "node_modules")
+def node_without_signal(folder: Path) -> Command:
+    """Its steps don't get the lock's signal, so a loss does not make them throw."""
+    example = (LEADERS / "leader.mjs").read_text()
+    assert "doOneStep(lock.signal)" in example
 
-    return ["node", program("js", "leader.mjs", folder)]
+    source = folder / "leader.mjs"
+    source.write_text(example.replace("doOneStep(lock.signal)", "doOneStep()"))
 
-
-def node_with_signal(folder: Path) -> Command:
-    """Its steps sleep with the lock's signal, so a loss makes them throw."""
-    command = node(folder)
-
-    file = folder / "leader.mjs"
-    assert "doOneStep()" in file.read_text()
-    file.write_text(file.read_text().replace("doOneStep()", "doOneStep(lock.signal)"))
-
-    return command
-
-
-def java(folder: Path) -> Command:
-    classpath = subprocess.check_output([ROOT / "clients/java/build.sh"], text=True).strip()
-
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, program("java", "Leader.java", folder)]
-
-
-def go(folder: Path) -> Command:
-    # With the flags of the library's own tests, Go compiles no dependency again.
-    build = '. ./versions.sh && with_newest go build -race -o "$0" "$1"'
-    source = program("go", "leader.go", folder)
-    subprocess.run(["bash", "-c", build, folder / "leader", source], cwd=ROOT / "clients/go/redislock", check=True)
-
-    return [folder / "leader"]
-
-
-def rust(_: Path) -> Command:
-    example = (ROOT / "clients/rust/examples/leader.rs").read_text()
-    assert textwrap.indent(RECIPES["rust"], "    ") in example
-
-    return [TARGET / "debug/examples/leader"]
-
-
-def php(folder: Path) -> Command:
-    autoload = ROOT / "clients/php/tests/autoload.php"
-
-    return ["php", "-d", f"auto_prepend_file={autoload}", program("php", "leader.php", folder)]
+    return build(source, folder)
 
 
 BUILDERS: dict[str, Callable[[Path], Command]] = {
     "python": python,
-    "js": node,
-    "java": java,
-    "go": go,
-    "rust": rust,
-    "php": php,
+    "js": partial(build, LEADERS / "leader.mjs"),
+    "js without signal": node_without_signal,
+    "java": partial(build, LEADERS / "Leader.java"),
+    "go": partial(build, LEADERS / "leader.go"),
+    "rust": lambda _: [TARGET / "debug/examples/leader"],
+    "php": partial(build, LEADERS / "leader.php"),
 }
 
 
@@ -141,9 +103,9 @@ def take_turns_with_a_rival(candidate: Candidate, server: Server) -> None:
     until(lambda: candidate.steps() > steps, "it leads again")
 
 
-def run(build: Callable[[Path], Command], folder: Path) -> None:
-    folder.mkdir(parents=True)
-    command = build(folder)
+def run(builder: Callable[[Path], Command], folder: Path) -> None:
+    folder.mkdir()
+    command = builder(folder)
 
     with Server() as server:
         server.stop()
@@ -153,12 +115,9 @@ def run(build: Callable[[Path], Command], folder: Path) -> None:
 
 
 def test_a_leader_outlasts_an_outage_and_queues_again_after_a_loss(tmp_path: Path, subtests: pytest.Subtests) -> None:
-    assert RECIPES.keys() == BUILDERS.keys()
-    builders = BUILDERS | {"js with signal": node_with_signal}
-
     # Each run mostly waits, so all run concurrently.
-    with ThreadPoolExecutor(len(builders)) as pool:
-        runs = {name: pool.submit(run, build, tmp_path / name / "program") for name, build in builders.items()}
+    with ThreadPoolExecutor(len(BUILDERS)) as pool:
+        runs = {name: pool.submit(run, builder, tmp_path / name) for name, builder in BUILDERS.items()}
 
     for language, result in runs.items():
         with subtests.test(language):
@@ -181,7 +140,7 @@ def test_a_python_leader_ends_with_the_error_of_its_step_although_its_lock_is_lo
                 client.delete("lock:leader")
                 raise {error}("the step has failed")
         """
-        command = [sys.executable, "-c", textwrap.dedent(frame) + RECIPES["python"]]
+        command = [sys.executable, "-c", textwrap.dedent(frame) + RECIPE]
         leader = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
     assert leader.returncode == 1
@@ -190,7 +149,7 @@ def test_a_python_leader_ends_with_the_error_of_its_step_although_its_lock_is_lo
 
 
 def test_a_php_candidate_that_cannot_connect_says_so_and_a_standby_is_quiet(tmp_path: Path) -> None:
-    command = php(tmp_path)
+    command = BUILDERS["php"](tmp_path)
 
     with Server(config="requirepass right") as server, Server() as stopped, ExitStack() as stack:
         stopped.stop()

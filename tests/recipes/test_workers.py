@@ -1,8 +1,10 @@
 """The recipes of docs/patterns.md for SIGTERM, and for passing a lock to a worker, in each language.
 
-Each program of the folder `workers` takes a server's URL and a mode. The mode `handled` runs the recipe for SIGTERM,
-and `request` and `worker` run the two cells of the page's table. Python's mode `cleanup` runs the recipe with work that
-takes long to clean up. The other modes do what the page warns of.
+Each program of the folder `workers` takes a server's URL and a mode. The modes `request` and `worker` run the two cells
+of the page's table. In Python, the mode `handled` runs the page's recipe for SIGTERM, and `cleanup` runs it with work
+that takes long to clean up. The other modes do what the manual warns of.
+
+The other languages have their recipes for SIGTERM in docs/examples/sigterm. Rust has all of it in one example.
 """
 
 import functools
@@ -17,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from conftest import NODE
+from building import EXAMPLES, Command, build
 
 from kit.paths import ROOT, TARGET, TOOL
 from kit.server import Server
@@ -46,12 +48,24 @@ REACTION_TIME = 0.3
 # The other recipes exit with 0. The asyncio program does not catch its CancelledError.
 EXIT_STATUSES = {"Python": 143, "Python with asyncio": 1, "Java": 143}
 
-Command = list[str | Path]
+FRAMES = {
+    "Python": "worker.py",
+    "Python with asyncio": "async_worker.py",
+    "Node.js": "worker.mjs",
+    "Java": "Worker.java",
+    "Go": "worker.go",
+    "PHP": "worker.php",
+}
+SIGTERM_EXAMPLES = {"Node.js": "sigterm.mjs", "Java": "Sigterm.java", "Go": "sigterm.go", "PHP": "sigterm.php"}
+LIBRARIES = [*FRAMES, "Rust"]
+
 Programs = Callable[[str], Command]
+Recipes = Callable[[str, Server], Command]
 
 
-def write_program(library: str, name: str, folder: Path) -> Path:
+def write_program(library: str, folder: Path) -> Path:
     """Writes the page's code into the program that surrounds it."""
+    name = FRAMES[library]
     frame = (Path(__file__).with_name("workers") / f"{name}.in").read_text()
     code = re.sub(r"([ \t]*)RECIPE\n", lambda line: textwrap.indent(RECIPES[library], line[1]), frame)
 
@@ -65,70 +79,43 @@ def write_program(library: str, name: str, folder: Path) -> Path:
     return file
 
 
-def python(folder: Path) -> Command:
-    return [sys.executable, write_program("Python", "worker.py", folder)]
-
-
-def python_with_asyncio(folder: Path) -> Command:
-    return [sys.executable, write_program("Python with asyncio", "async_worker.py", folder)]
-
-
-def node(folder: Path) -> Command:
-    # The package and the libraries that it works with are installed in different folders.
-    inner = folder / "program"
-    inner.mkdir()
-    (inner / "node_modules").symlink_to(NODE / "node_modules")
-    (folder / "node_modules").symlink_to(NODE.parent / "node_modules")
-
-    return ["node", write_program("Node.js", "worker.mjs", inner)]
-
-
-def java(folder: Path) -> Command:
-    classpath = subprocess.check_output([ROOT / "clients/java/build.sh"], text=True).strip()
-    source = write_program("Java", "Worker.java", folder)
-    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", classpath, source], check=True)
-
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{folder}:{classpath}", "Worker"]
-
-
-def go(folder: Path) -> Command:
-    # With the flags of the library's own tests, Go compiles no dependency again.
-    build = '. ./versions.sh && with_newest go build -race -o "$0" "$1"'
-    source = write_program("Go", "worker.go", folder)
-    subprocess.run(["bash", "-c", build, folder / "worker", source], cwd=ROOT / "clients/go/redislock", check=True)
-
-    return [folder / "worker"]
-
-
-def rust(_: Path) -> Command:
+def rust() -> Command:
     example = (ROOT / "clients/rust/examples/worker.rs").read_text()
-    assert textwrap.indent(RECIPES["Rust"], "    ") in example
     assert all(f"let {call};" in example for call in CALLS["Rust"])
 
     return [TARGET / "debug/examples/worker"]
 
 
-def php(folder: Path) -> Command:
-    autoload = ROOT / "clients/php/tests/autoload.php"
-
-    return ["php", "-d", f"auto_prepend_file={autoload}", write_program("PHP", "worker.php", folder)]
-
-
-BUILDERS: dict[str, Callable[[Path], Command]] = {
-    "Python": python,
-    "Python with asyncio": python_with_asyncio,
-    "Node.js": node,
-    "Java": java,
-    "Go": go,
-    "Rust": rust,
-    "PHP": php,
-}
-
-
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Programs:
     """Builds a library's program once, when the first test needs it."""
-    return functools.cache(lambda library: BUILDERS[library](tmp_path_factory.mktemp("worker")))
+
+    @functools.cache
+    def program(library: str) -> Command:
+        if library == "Rust":
+            return rust()
+
+        folder = tmp_path_factory.mktemp("worker")
+        return build(write_program(library, folder), folder)
+
+    return program
+
+
+@pytest.fixture(scope="module")
+def recipes(programs: Programs, tmp_path_factory: pytest.TempPathFactory) -> Recipes:
+    """Gives the command that runs a library's recipe for SIGTERM on a server."""
+
+    @functools.cache
+    def example(name: str) -> Command:
+        return build(EXAMPLES / "sigterm" / name, tmp_path_factory.mktemp("example"))
+
+    def recipe(library: str, server: Server) -> Command:
+        if library in SIGTERM_EXAMPLES:
+            return [*example(SIGTERM_EXAMPLES[library]), server.url]
+
+        return [*programs(library), server.url, "handled"]
+
+    return recipe
 
 
 @pytest.fixture
@@ -175,11 +162,11 @@ def terminate_holder(server: Server, *command: str | Path) -> int:
 
 
 def test_each_library_has_its_recipes() -> None:
-    assert RECIPES.keys() == BUILDERS.keys()
-    assert CALLS.keys() == BUILDERS.keys() - {"Python", "Python with asyncio"}
+    assert RECIPES.keys() == {"Python", "Python with asyncio"}
+    assert CALLS.keys() == set(LIBRARIES) - RECIPES.keys()
 
 
-@pytest.mark.parametrize("library", BUILDERS)
+@pytest.mark.parametrize("library", LIBRARIES)
 def test_sigterm_without_a_handler_leaves_the_lock_held(library: str, programs: Programs, server: Server) -> None:
     status = terminate_holder(server, *programs(library), server.url, "unhandled")
 
@@ -188,16 +175,16 @@ def test_sigterm_without_a_handler_leaves_the_lock_held(library: str, programs: 
     assert is_held(server)
 
 
-@pytest.mark.parametrize("library", BUILDERS)
-def test_sigterm_with_the_recipe_releases_the_lock(library: str, programs: Programs, server: Server) -> None:
-    status = terminate_holder(server, *programs(library), server.url, "handled")
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_sigterm_with_the_recipe_releases_the_lock(library: str, recipes: Recipes, server: Server) -> None:
+    status = terminate_holder(server, *recipes(library, server))
 
     assert status == EXIT_STATUSES.get(library, 0)
     assert not is_held(server)
 
 
-def test_the_node_recipe_also_releases_the_lock_at_sigint(programs: Programs, server: Server) -> None:
-    with running(*programs("Node.js"), server.url, "handled") as (process, line):
+def test_the_node_recipe_also_releases_the_lock_at_sigint(recipes: Recipes, server: Server) -> None:
+    with running(*recipes("Node.js", server)) as (process, line):
         assert line == "working"
 
         process.send_signal(signal.SIGINT)
@@ -206,9 +193,9 @@ def test_the_node_recipe_also_releases_the_lock_at_sigint(programs: Programs, se
     assert server.info()["lock_releases"] == "1"
 
 
-@pytest.mark.parametrize("library", BUILDERS)
-def test_a_second_sigterm_does_not_abort_the_release(library: str, programs: Programs, server: Server) -> None:
-    with running(*programs(library), server.url, "handled") as (process, line):
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_second_sigterm_does_not_abort_the_release(library: str, recipes: Recipes, server: Server) -> None:
+    with running(*recipes(library, server)) as (process, line):
         assert line == "working"
 
         # The server discards a paused command if its client disconnects.

@@ -32,6 +32,7 @@ async fn main() -> Outcome {
     }
 }
 
+/// The signal cancels the work at its next `.await`, and `close` waits for the release.
 async fn handled(locker: Locker) -> Outcome {
     let mut terminate = signal(SignalKind::terminate())?;
 
