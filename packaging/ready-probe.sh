@@ -13,7 +13,7 @@
 # While you remove the module, run `ready-probe.sh --without-module`. It accepts a server with or without the module.
 #
 # A new primary is not ready before its replicas run, so a StatefulSet needs `podManagementPolicy: Parallel`, and its
-# Service `publishNotReadyAddresses: true`. Do not use this as a liveness probe. docs/maintenance.md has the procedures.
+# Service `publishNotReadyAddresses: true`. Do not use this as a liveness probe. docs/operate.md has the procedures.
 #
 # Exit status: 0 if the server is ready. Otherwise 1, and it prints why. 2 for a wrong argument.
 #

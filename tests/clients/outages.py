@@ -1,4 +1,4 @@
-"""The table of outages in docs/packages.md, with clients as people make them.
+"""The table of outages in docs/libraries.md, with clients as people make them.
 
 A driver names those of these features that it has, after `with=` in its answer to `connect`:
 

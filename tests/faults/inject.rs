@@ -76,7 +76,7 @@ pub(crate) fn inject(stage: &Stage, fault: &Fault) {
 }
 
 /// Older servers may lose a lock that they evict in the same event-loop iteration as such a fault. That is a known
-/// limit (docs/guarantees.md), so eviction is turned off during the fault.
+/// limit (docs/reference.md), so eviction is turned off during the fault.
 fn may_lose_evicted_lock(main: &Server, kind: Kind) -> bool {
     match kind {
         Kind::Kill | Kind::KillPrimary | Kind::RestartPrimary | Kind::PowerLoss | Kind::FullDisk => {

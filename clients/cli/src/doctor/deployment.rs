@@ -114,7 +114,7 @@ fn old_module(server: &Facts, servers: &[Facts]) -> Option<Finding> {
     );
     let why = format!(
         "This module lacks newer commands, and may be unable to read the locks that a newer module \
-         sends.{} Upgrade it as docs/maintenance.md describes. Don't overwrite the module's file with \
+         sends.{} Upgrade it as docs/operate.md describes. Don't overwrite the module's file with \
          `cp`: that crashes a running server.",
         server.danger_to_slots()
     );
@@ -143,7 +143,7 @@ fn weaker_quarantine(replica: &Facts, servers: &[Facts]) -> Option<Finding> {
     };
 
     let why = "If this replica is promoted, it can grant locks that the old primary's clients still hold. Give its \
-               module the primary's values of quarantine, quarantine-time and max-ttl. docs/settings.md says how.";
+               module the primary's values of quarantine, quarantine-time and max-ttl. docs/reference.md says how.";
     Some(replica.finding("settings", problem, why, Vec::new()))
 }
 

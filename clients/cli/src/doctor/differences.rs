@@ -91,6 +91,6 @@ fn how_to_set(name: &str, server: &Facts) -> String {
     if server.has_config_for_modules() {
         format!("Send `CONFIG SET lock.{name} VALUE` and `CONFIG REWRITE`.")
     } else {
-        "Change the loadmodule line in a rolling restart, as docs/maintenance.md describes.".to_owned()
+        "Change the loadmodule line in a rolling restart, as docs/operate.md describes.".to_owned()
     }
 }

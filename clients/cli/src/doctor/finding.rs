@@ -6,7 +6,7 @@ use crate::format::label;
 /// A warning for each finding that can mean that only one server of a group has survived. Without it, the advice to
 /// start the missing servers could erase the survivor's data.
 pub(super) const LOST_SERVERS: &str = "If two of three servers are lost, read \"When two of three servers are lost\" in \
-    docs/recovery.md before you start any of them: an outdated one can become the primary, and erase newer data.";
+    docs/repair.md before you start any of them: an outdated one can become the primary, and erase newer data.";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {

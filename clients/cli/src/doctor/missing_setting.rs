@@ -119,7 +119,7 @@ fn how_to_add_setting(server: &Facts) -> String {
         ));
     }
 
-    sentences.push("docs/existing-servers.md shows how to do that on running servers.".to_owned());
+    sentences.push("docs/setup.md shows how to do that on running servers.".to_owned());
     sentences.join(" ")
 }
 
@@ -163,7 +163,7 @@ fn describe_absent_replicas(server: &Facts) -> Option<String> {
     (!absent.is_empty()).then(|| {
         format!(
             "Replicas that are away count, too: {}. If one is gone for good, first remove it with {command}, as \
-             docs/maintenance.md describes, and run doctor again.",
+             docs/operate.md describes, and run doctor again.",
             absent.join(", ")
         )
     })

@@ -28,7 +28,7 @@ pub(super) fn examine(server: &Facts, usage: &Usage) -> Vec<Finding> {
 /// The server's own reply to a request. It is worth showing where no rule has found the reason.
 pub(super) fn refusal(server: &Facts) -> Option<Finding> {
     let Trial::Refused(error) = &server.trial else { return None };
-    let why = "The server grants no lock while this lasts. docs/troubleshooting.md explains its errors. If there was \
+    let why = "The server grants no lock while this lasts. docs/repair.md explains its errors. If there was \
                no reply, writes may be paused by CLIENT PAUSE or a failover, or the server may be overloaded.";
 
     Some(server.finding("refused", format!("a request for a lock gets: {error}"), why, Vec::new()))

@@ -1,6 +1,6 @@
 //! What is still in the way of removing the module from a group in which a server has `retire yes`.
 //!
-//! Each phase of `docs/maintenance.md` must be finished on all servers before the next one begins. So every obstacle is
+//! Each phase of `docs/operate.md` must be finished on all servers before the next one begins. So every obstacle is
 //! named, but only those of the first unfinished phase come with commands: a later command could cost a holder its lock.
 
 use super::facts::Facts;
@@ -46,7 +46,7 @@ pub(super) fn examine(group: &[&Facts]) -> Vec<Finding> {
 
 fn removal_in_progress(server: &Facts) -> Finding {
     let why = "The server grants no new locks. To remove the module, resolve the following findings in their \
-               order, and run doctor again after each one. docs/maintenance.md has the procedure.";
+               order, and run doctor again after each one. docs/operate.md has the procedure.";
 
     server.finding("retired", "the module is retired", why, Vec::new())
 }

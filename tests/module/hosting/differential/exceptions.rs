@@ -8,15 +8,15 @@ use super::mode::Feature;
 
 #[derive(Clone, Copy)]
 pub(super) enum Exception {
-    /// The manual states it (docs/settings.md): if a command writes a value to the key of an evicted lock, the primary has
+    /// The manual states it (docs/reference.md): if a command writes a value to the key of an evicted lock, the primary has
     /// that value while the replicas have the lock. So a server that evicts gets no key that is used for both.
     ValueOverEvictedLock,
 
-    /// The manual states it (docs/versions.md): with any module that listens to key events, COPY with DB leaves the
+    /// The manual states it (docs/reference.md): with any module that listens to key events, COPY with DB leaves the
     /// connection in the wrong database (valkey-io/valkey#4024).
     CopyToDatabase,
 
-    /// The manual states it (docs/versions.md): Redis 7.0 does not track the keys that a module reads for a client. So
+    /// The manual states it (docs/reference.md): Redis 7.0 does not track the keys that a module reads for a client. So
     /// guarded commands stay away from the keys whose cache invalidations are compared.
     TrackingOfGuardedReads,
 
@@ -50,7 +50,7 @@ pub(super) enum Exception {
     /// `alsoPropagate` skips all that such a link causes. The replica then keeps those keys. So no node evicts meanwhile.
     EvictionInAtomicMigration,
 
-    /// Valkey 9.0.3 can crash if it closes a connection that an I/O thread is about to read (docs/versions.md,
+    /// Valkey 9.0.3 can crash if it closes a connection that an I/O thread is about to read (docs/reference.md,
     /// valkey-io/valkey#3458). That happens to the link of an atomic slot migration when the migration ends, also without
     /// the module. So with I/O threads, its slots move key by key.
     AtomicMigrationWithThreads,
@@ -63,16 +63,16 @@ pub(super) enum Exception {
     CommandWithoutKey,
 
     /// Valkey 9.0 and 9.1.0 can stop in the middle of a long pipeline once one of its commands has blocked, until more bytes
-    /// arrive (docs/versions.md, valkey-io/valkey#4531). BLPOP shows that without the module. So the test sends empty lines.
+    /// arrive (docs/reference.md, valkey-io/valkey#4531). BLPOP shows that without the module. So the test sends empty lines.
     StalledPipeline,
 
     /// With I/O threads, Valkey 9.1.0 can lose bytes of a long pipeline's replies if it fills in the length of an array after
-    /// the elements (docs/versions.md). A pipeline of SET, XRANGE and KEYS shows that without the module. So the test leaves
+    /// the elements (docs/reference.md). A pipeline of SET, XRANGE and KEYS shows that without the module. So the test leaves
     /// out the commands that reply in this way, and its scripts return a string instead of an array.
     DeferredArrayLength,
 
     /// Valkey 8.1.0 to 8.1.3 can read freed memory when active expiry removes the last key with a TTL from a database, also
-    /// without the module (docs/versions.md, valkey-io/valkey#2257). So there, keys expire only when they are accessed.
+    /// without the module (docs/reference.md, valkey-io/valkey#2257). So there, keys expire only when they are accessed.
     ActiveExpiry,
 }
 
