@@ -119,7 +119,7 @@ fn how_to_add_setting(server: &Facts) -> String {
         ));
     }
 
-    sentences.push("docs/setup.md shows how to do that on running servers.".to_owned());
+    sentences.push("\"Existing servers\" in docs/setup.md shows how to do that.".to_owned());
     sentences.join(" ")
 }
 

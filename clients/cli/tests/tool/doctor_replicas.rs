@@ -119,7 +119,7 @@ fn a_replica_for_a_failover_by_hand_is_only_advice_until_a_sentinel_watches() {
     });
 }
 
-/// These are the settings of docs/containers.md.
+/// These are the settings of docs/examples/charts.
 #[test]
 fn a_chart_without_failover_passes_and_gets_no_command() {
     let settings = || good(Version::first()).module_args(["quarantine", "yes", "quarantine-time", "30000"]);
