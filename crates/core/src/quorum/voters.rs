@@ -3,15 +3,15 @@
 /// By how many milliseconds the age of a Sentinel's connection can be too high. The server tells it in whole seconds.
 const ROUNDING: u64 = 1_000;
 
-/// What a primary hears of one voter. Times are in milliseconds.
+/// What a primary hears of one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Voter {
-    /// Nothing has come from it for seconds.
-    Silent,
-    /// A Sentinel whose connection is so old.
-    Sentinel(u64),
-    /// A primary of the cluster whose last answer to a ping is so old.
-    Primary(u64),
+pub struct Voter {
+    /// Whether it is a machine with a Sentinel, and not a primary of the cluster.
+    pub is_sentinel: bool,
+    /// Whether nothing has come from it for seconds.
+    pub is_silent: bool,
+    /// How many milliseconds ago that Sentinel has connected, or that primary has answered a ping.
+    pub age: u64,
 }
 
 pub(super) struct Voters<'a> {
@@ -28,24 +28,25 @@ impl Voters<'_> {
         2 * silent > self.count && silent >= 2
     }
 
-    /// Whether half of the Sentinels that are heard have connected within this time. The leader of a failover reconnects late.
+    /// Whether half of the Sentinels have connected within this time. The leader of a failover reconnects late, and one may be down.
     pub(super) fn are_new(&self, within: u64) -> bool {
-        let young = self.heard(|voter| matches!(voter, Voter::Sentinel(age) if age < within + ROUNDING));
+        // A slow server takes even these for silent.
+        let is_new = |voter: &Voter| voter.is_sentinel && voter.age < within + ROUNDING;
 
-        young > 0 && 2 * young >= self.heard(|_| true)
+        self.seen.iter().filter(|voter| is_new(voter)).count() >= self.heard(|voter| !is_new(voter)).max(1)
     }
 
     /// Whether half of them have been connected for this time.
     pub(super) fn have_watched(&self, time: u64) -> bool {
-        2 * self.heard(|voter| !matches!(voter, Voter::Sentinel(age) if age < time + ROUNDING)) >= self.count
+        2 * self.heard(|voter| !voter.is_sentinel || voter.age >= time + ROUNDING) >= self.count
     }
 
     /// Whether most primaries have answered a ping within this time. They would have told a replaced primary of its successor.
     pub(super) fn have_answered(&self, within: u64) -> bool {
-        2 * self.heard(|voter| matches!(voter, Voter::Primary(age) if age < within)) > self.count
+        2 * self.heard(|voter| !voter.is_sentinel && voter.age < within) > self.count
     }
 
-    fn heard(&self, counts: impl Fn(Voter) -> bool) -> usize {
-        self.seen.iter().filter(|voter| **voter != Voter::Silent && counts(**voter)).count()
+    fn heard(&self, counts: impl Fn(&Voter) -> bool) -> usize {
+        self.seen.iter().filter(|voter| !voter.is_silent && counts(voter)).count()
     }
 }

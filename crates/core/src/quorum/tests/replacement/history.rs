@@ -52,7 +52,7 @@ pub(super) struct History {
 impl History {
     pub(super) fn draw(dice: &mut Dice) -> Self {
         let deployment = dice.pick(&[Deployment::Sentinel, Deployment::Cluster, Deployment::ByHand]);
-        let stalls = Fault::Stalls(dice.pick(&[1, 1, 2, 5]));
+        let stalls = Fault::Stalls(dice.pick(&[1, 1, 1, 2, 5, 10]));
         let fault = match deployment {
             Deployment::Sentinel => dice.pick(&[stalls, Fault::Partition, Fault::Crash, Fault::Failover]),
             Deployment::Cluster => dice.pick(&[stalls, Fault::Partition, Fault::Crash]),

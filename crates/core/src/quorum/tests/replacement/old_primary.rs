@@ -79,8 +79,12 @@ impl<'a> OldPrimary<'a> {
             return;
         }
         if !self.history.is_running(time) {
-            // Nobody can demote a server that stands still.
-            self.demotion = self.demotion.map(|demotion| demotion + STEP);
+            // A Sentinel demotes only a server that has not seemed down for 8 seconds, and checks that every 10.
+            let may_seem_down =
+                self.history.deployment == Deployment::Sentinel && self.history.length > 2_500;
+            let earliest = time + if may_seem_down { 19_000 } else { 2 * STEP };
+
+            self.demotion = self.demotion.map(|demotion| demotion.max(earliest));
             return;
         }
 
@@ -127,19 +131,23 @@ impl<'a> OldPrimary<'a> {
     }
 
     fn seen_voters(&self, time: u64) -> Vec<Voter> {
-        let voter = |link: Option<Connection>| match (self.history.deployment, link) {
-            (Deployment::ByHand, _) | (Deployment::Sentinel, None) => None,
-            (Deployment::Sentinel, Some(link)) if time - link.heard < SILENT_AFTER => {
-                Some(Voter::Sentinel((time / 1_000 - link.opened / 1_000) * 1_000))
-            }
+        let sentinel = |link: &Connection| Voter {
+            is_sentinel: true,
+            is_silent: time - link.heard >= SILENT_AFTER,
+            age: (time / 1_000 - link.opened / 1_000) * 1_000,
+        };
+        let primary = |link: &Option<Connection>| {
+            let age = link.map_or(u64::MAX, |link| time - link.heard);
+
             // That is three quarters of the shortest node timeout that fits the histories.
-            (Deployment::Cluster, Some(link)) if time - link.heard < 3_750 => {
-                Some(Voter::Primary(time - link.heard))
-            }
-            _ => Some(Voter::Silent),
+            Voter { is_sentinel: false, is_silent: age >= 3_750, age }
         };
 
-        self.voters.into_iter().filter_map(voter).collect()
+        match self.history.deployment {
+            Deployment::Sentinel => self.voters.iter().flatten().map(sentinel).collect(),
+            Deployment::Cluster => self.voters.iter().map(primary).collect(),
+            Deployment::ByHand => Vec::new(),
+        }
     }
 
     fn read_replicas(&mut self, time: u64) {
@@ -181,7 +189,7 @@ impl<'a> OldPrimary<'a> {
 
         let delay = match history.deployment {
             Deployment::Sentinel => {
-                self.voters.iter().flatten().any(|link| link.knows_successor).then_some(11_500)
+                self.voters.iter().flatten().any(|link| link.knows_successor).then_some(10_500)
             }
             Deployment::Cluster => (!is_partitioned && history.is_promoted_for(0, time)).then_some(2 * STEP),
             Deployment::ByHand => history.is_promoted_for(0, time).then_some(10_000),
