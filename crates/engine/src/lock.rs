@@ -62,6 +62,8 @@ pub(crate) enum Input {
 
     /// A node has answered a question about this operation.
     Answer(Ask, Answer),
+    /// The only node has answered a background renewal whose round is over.
+    LateRenewal(Answer),
     /// The request with this serial is queued (`Refused`), or its node has become unavailable.
     Waiting(Id, Vote),
     /// The queues of these nodes are stuck behind a leftover lease.
@@ -209,6 +211,7 @@ impl Lock {
             Input::EndWaits => self.end_waits(cx),
 
             Input::Answer(ask, answer) => self.handle_answer(ask, answer, cx),
+            Input::LateRenewal(answer) => self.apply_late_renewal(&answer),
             // Neither of the next two inputs can end the acquisition, so their result is `None`.
             Input::Waiting(serial, vote) => self.step_acquisition(cx, |acquisition, _| {
                 acquisition.note_waiting(serial, vote);

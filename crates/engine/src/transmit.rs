@@ -35,6 +35,8 @@ pub(crate) enum Purpose {
         owner_sharing: OwnerSharing,
         /// Whether it releases the lock's last hold. If the server can't run it, it is retried even for a shared owner.
         is_last_release: bool,
+        /// See [`Transmit::counts_if_late`].
+        counts_if_late: bool,
     },
     /// A release that no lock waits for. If the server can't run it, it is repeated until this moment.
     Cleanup { retry_until: Moment },
@@ -139,6 +141,12 @@ impl Transmit {
             Purpose::Vote { lock: LockId(id), .. } => id,
             Purpose::Cleanup { .. } | Purpose::Probe(_) => self.question.serial,
         }
+    }
+
+    /// Whether its grant still extends the lease after its failure was reported. That is true of a background renewal
+    /// without `SESSION` or `RECLAIM`, if there is only one node.
+    pub fn counts_if_late(&self) -> bool {
+        matches!(self.purpose, Purpose::Vote { counts_if_late: true, .. })
     }
 
     /// Whether only this lock ever uses its owner. Then a further release can do no harm.

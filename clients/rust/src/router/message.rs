@@ -1,5 +1,6 @@
 //! What the router asks the driver to write. A message is encoded only then, because its options depend on its route.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,13 @@ pub(crate) struct RequestId {
     pub(super) group: Id,
     /// Rises from request to request.
     pub(super) number: Id,
+}
+
+impl RequestId {
+    /// The ids that the requests of one lock can have.
+    pub(super) fn range_of(group: Id) -> Range<Self> {
+        Self { group, number: 0 }..Self { group, number: Id::MAX }
+    }
 }
 
 /// What a sender wants a server to run.

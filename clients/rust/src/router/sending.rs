@@ -93,8 +93,28 @@ impl Router {
         } else if request.may_retry(&why, self.cx.now) {
             self.retry_later(id);
         } else {
+            self.write_renewal_in_outage(id, server);
             self.finish(id, Err(why));
         }
+    }
+
+    /// Writes a background renewal to a silent connection although it fails at once, because its late reply counts.
+    ///
+    /// A server that runs one slow command after another answers only what is waiting for it in between. A retry would
+    /// rarely hit that moment. One such renewal for each lock is enough.
+    fn write_renewal_in_outage(&mut self, id: RequestId, server: usize) {
+        let Some(renewal) = self.requests[id].transmit().filter(|it| it.counts_if_late()) else { return };
+        let Some(shared) = self.servers[server].shared.id() else { return };
+        let Some(connection) = self.cx.connections.get(shared).filter(|it| it.is_open) else { return };
+
+        let mut overdue = connection.overdue_renewals.range(RequestId::range_of(id.group));
+        let is_needless = overdue.any(|(_, earlier)| earlier.counts_if_late());
+        if is_needless || self.requests.has_release_of_same_owner(id) {
+            return;
+        }
+
+        self.cx.connections.overdue_renewals(shared).insert(id, renewal.clone());
+        self.requests[id].attach(shared, &mut self.cx);
     }
 
     /// Queues a release on the shared connection, so that the server gets it when it is back.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::acquisition::Acquisition;
 use crate::events::Call;
 use crate::holder_round::HolderRound;
-use crate::question::Ask;
+use crate::question::{Ask, Id};
 use crate::time::Moment;
 
 /// The owner's holds of a reentrant lock, and its requests for further ones. A plain lock has one hold.
@@ -46,6 +46,8 @@ pub(super) struct Renewals {
     pub(super) may_have_been_released: bool,
     /// Whether a node has a new primary, and no renewal has succeeded since.
     pub(super) is_after_failover: bool,
+    /// Questions with a higher serial were asked after the latest attempt to change the TTL.
+    pub(super) serial_before_ttl_change: Id,
 }
 
 /// A renewal that waits for its turn.
