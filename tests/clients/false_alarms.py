@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from registry import shared_deployment
 from silence import BETWEEN_LEASES, LocksLost
-from slow_server import ABOVE_TTL
+from slow_server import ABOVE_TTL, allowing_debug
 from stage import BOUND, LONG, MayBeLate, Stage, each, until
 from stops import Program, connect, until_in_sync, until_stopped
 
@@ -23,6 +23,9 @@ from kit.server import Server, frozen
 # In seconds. Each lease is renewed within this time.
 RENEWAL_INTERVAL = 10
 STALL = 8
+SLOW_COMMANDS = 5
+SLOW_COMMAND = 6
+BETWEEN_SLOW_COMMANDS = 0.3
 DOWN_AFTER_CRASH = 1
 # A background renewal is due in any time of this length, since a driver's leases begin so far apart.
 STOP_AFTER_RESTART = 2
@@ -35,8 +38,8 @@ class Group(NamedTuple):
 
 
 async def start_group(stack: AsyncExitStack, name: str) -> Group:
-    """Its Sentinels begin no failover."""
-    primary = await stack.enter_async_context(running(Server(name, config="save 3600 1")))
+    """Its Sentinels begin no failover. It has no proxy, which would take up the moments between two stalls."""
+    primary = await stack.enter_async_context(running(Server(name, *allowing_debug(name), config="save 3600 1")))
     replica = await stack.enter_async_context(running(Server(name, "--replicaof", "127.0.0.1", primary.port)))
     await until_in_sync(primary, replica)
 
@@ -61,6 +64,14 @@ async def stall_without_the_replica(group: Group) -> None:
         await until_granting(group.primary)
 
     await until_in_sync(group.primary, group.replica)
+
+
+async def run_slow_commands(group: Group) -> None:
+    for _ in range(SLOW_COMMANDS):
+        await ask(group.primary.port, "DEBUG", "SLEEP", SLOW_COMMAND)
+        await asyncio.sleep(BETWEEN_SLOW_COMMANDS)
+
+    await until_granting(group.primary)
 
 
 async def crash_and_restart(group: Group) -> None:
@@ -126,7 +137,7 @@ async def keeps_its_locks(program: Program, primary: Server) -> None:
 
 
 @shared_deployment()
-async def holders_and_waiters_outlast_a_stall_and_a_crash_of_the_primary(stages: list[Stage]) -> None:
+async def holders_and_waiters_outlast_stalls_and_a_crash_of_the_primary(stages: list[Stage]) -> None:
     programs = {stage: Program(stage) for stage in stages}
 
     async with AsyncExitStack() as stack:
@@ -144,6 +155,7 @@ async def holders_and_waiters_outlast_a_stall_and_a_crash_of_the_primary(stages:
         stack.callback(renewals.cancel)
 
         await stall_without_the_replica(group)
+        await run_slow_commands(group)
         await crash_and_restart(group)
 
         await each(stages, lambda s: keeps_its_locks(programs[s], group.primary))
