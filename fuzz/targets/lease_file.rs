@@ -58,7 +58,7 @@ fn start(disk: &mut Disk) -> (Option<Doubt>, Vec<(KeyBuf, Owner)>) {
     file.take_writes().carry_out(disk).expect("this disk has no faults");
 
     let leases = file.take_unrecovered(usize::MAX).into_iter().map(|lease| (lease.key, lease.owner));
-    (file.missing().map(|(_, doubt)| doubt), leases.collect())
+    (file.previous.missing().map(|(_, doubt)| doubt), leases.collect())
 }
 
 fuzz_target!(|input: &[u8]| {

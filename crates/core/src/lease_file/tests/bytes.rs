@@ -16,7 +16,7 @@ fn three_entries() -> Disk {
     }
     disk.write(&mut file);
 
-    assert_eq!(restarted(&disk, LATER).missing(), None);
+    assert_eq!(restarted(&disk, LATER).previous.missing(), None);
     disk
 }
 
@@ -25,11 +25,11 @@ const LATER: u64 = 2 * Q;
 /// Starts from a damaged file, and returns how many leases it has recovered.
 fn recovered_after_quarantine(mut disk: Disk) -> usize {
     let mut file = restarted(&disk, LATER);
-    assert_eq!(file.missing(), Some((NOW.plus(LATER + Q), Doubt::Unusable)));
+    assert_eq!(file.previous.missing(), Some((NOW.plus(LATER + Q), Doubt::Unusable)));
 
     disk.write(&mut file);
     let next = restarted(&disk, LATER + Q);
-    assert_eq!(next.missing(), None, "the damage has stayed");
+    assert_eq!(next.previous.missing(), None, "the damage has stayed");
 
     let keys = keys_of(file);
     assert_eq!(keys_of(next), keys);

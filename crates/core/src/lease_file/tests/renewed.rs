@@ -48,7 +48,7 @@ fn the_entry_needs_no_sync_counts_only_on_the_same_boot_and_leaves_the_quarantin
     writes.carry_out(&mut disk).unwrap();
 
     let next = restarted(&disk, 2_000);
-    assert_eq!(next.missing(), Some((NOW.plus(2_000 + Q), Doubt::Unsaved)));
+    assert_eq!(next.previous.missing(), Some((NOW.plus(2_000 + Q), Doubt::Unsaved)));
     assert!(recovered(next, None, Data::Dump).is_some());
 
     assert!(recovered(next_boot(&disk), None, Data::Dump).is_none());
