@@ -83,10 +83,10 @@ fn persists(ctx: &QueryCtx) -> bool {
         [0, 1, 2].map(|index| fields.get(index).and_then(Option::as_deref).unwrap_or("ok"));
 
     let setting = |name| inner_call::server_setting(ctx, name);
-    let dump_stops = dump != "ok"
+    let dump_blocks = dump != "ok"
         && setting(c"stop-writes-on-bgsave-error").is_none_or(|setting| setting == "yes")
         && setting(c"save").is_none_or(|setting| !setting.is_empty());
-    let log_stops = aof == "1" && log != "ok";
+    let log_blocks = aof == "1" && log != "ok";
 
-    !dump_stops && !log_stops
+    !dump_blocks && !log_blocks
 }

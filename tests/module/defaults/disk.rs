@@ -1,4 +1,4 @@
-//! A disk that is frozen, slow or full stops no client, and the lease file catches up afterwards.
+//! A disk that is frozen, slow or full stalls no client, and the lease file catches up afterwards.
 
 use super::entries::{entries_in, has_granted};
 use super::support::{assert_grants, assert_pauses, crash, until_entries, until_logged};

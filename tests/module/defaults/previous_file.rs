@@ -8,7 +8,7 @@ use redislock_testkit::{Server, on_every_server};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
-/// Starts a server with the files of one whose process is stopped, and so still has them open.
+/// Starts a server with the files of one whose process is frozen, and so still has them open.
 fn start_in_place_of(previous: &Server) -> Server {
     let server = Server::start(previous.version());
     server.terminate();

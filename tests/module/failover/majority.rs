@@ -93,7 +93,7 @@ fn a_replica_that_resumes_late_is_tested_although_no_reply_waits() {
 }
 
 #[test]
-fn a_backup_tool_neither_counts_as_a_replica_nor_stops_grants() {
+fn a_backup_tool_neither_counts_as_a_replica_nor_blocks_grants() {
     on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();

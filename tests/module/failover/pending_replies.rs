@@ -133,7 +133,7 @@ fn a_renewal_that_waits_when_its_node_is_demoted_fails() {
         let primary = cluster.node(0);
         settled(&mut primary.connect(), "LOCK.ACQUIRE k A 600000").int();
 
-        // Neither replica acknowledges a write now. The stopped one stays connected, so the majority is not lost first.
+        // Neither replica acknowledges a write now. The frozen one stays connected, so the majority is not lost first.
         other.stop_signal();
         let mut admin = successor.connect();
         admin.run("CLIENT PAUSE 600000 WRITE").assert_ok();

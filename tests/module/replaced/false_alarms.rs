@@ -1,8 +1,8 @@
 //! A primary has reason for doubt, but was not replaced. Its holders keep their locks.
 
 use super::support::{
-    LEASE, NEVER, STALL, SWITCH, assert_stopped, let_survey_pass, replicated, stall, until_granting,
-    until_granting_without_a_replica, until_stopped, watched,
+    LEASE, NEVER, STALL, SWITCH, assert_refusing, let_survey_pass, replicated, stall, until_granting,
+    until_granting_without_a_replica, until_refusing, watched,
 };
 use crate::support::group::{settled, until_field};
 use crate::support::{TIMEOUT, send_at_once};
@@ -61,7 +61,7 @@ fn a_slow_command_costs_no_renewal_while_the_only_replica_does_not_answer() {
         assert_eq!(renew_after_slow_command(&mut primary.connect(), 13), token);
 
         let_survey_pass(primary);
-        assert_stopped(primary);
+        assert_refusing(primary);
         assert_eq!(primary.connect().run(RENEW).int(), token);
 
         until_granting_without_a_replica(primary);
@@ -82,7 +82,7 @@ fn a_stall_pauses_only_new_grants_while_the_only_replica_is_down() {
         let token = hold(primary);
 
         stall(primary, STALL);
-        assert_stopped(primary);
+        assert_refusing(primary);
         assert_eq!(primary.info("lock_renewing"), "1");
         assert_eq!(primary.connect().run(RENEW).int(), token);
     });
@@ -151,7 +151,7 @@ fn sentinel_reset_just_after_a_scale_in_pauses_only_new_grants() {
 
         group.servers[2].kill9();
         reset();
-        until_stopped(primary);
+        until_refusing(primary);
 
         reset();
         group.sentinels[1..].iter().for_each(Server::kill9);

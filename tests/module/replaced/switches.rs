@@ -2,8 +2,8 @@
 //! reconnect, and its successor's margin covers the time until then.
 
 use super::support::{
-    NEVER, STALL, assert_outlasts, check_no_grant_until_demotion, is_demoted, is_stop, last_grant,
-    let_survey_pass, quarantine_length, replicated, stall, until_primary_is_silent, until_stopped,
+    NEVER, STALL, assert_outlasts, check_no_grant_until_demotion, is_demoted, is_maybe_replaced, last_grant,
+    let_survey_pass, quarantine_length, replicated, stall, until_primary_is_silent, until_refusing,
     without_tilt,
 };
 use crate::support::TIMEOUT;
@@ -13,10 +13,10 @@ use redislock_testkit::{SentinelGroup, Server, eventually, on_every_server, prom
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-/// Checks that the old primary stops by itself, before Sentinel demotes it, and that its successor outlasts its grants.
-fn check_stop(group: &SentinelGroup) -> Result<(), String> {
+/// Checks that the old primary refuses to grant by itself, before Sentinel demotes it, and that its successor outlasts its grants.
+fn check_refusal(group: &SentinelGroup) -> Result<(), String> {
     let old = &group.servers[0];
-    let granted = last_grant(old, |reply| is_stop(reply) || is_demoted(reply));
+    let granted = last_grant(old, |reply| is_maybe_replaced(reply) || is_demoted(reply));
 
     if !old.log().contains("this primary is stopped") {
         return Err("it has granted until its demotion".to_owned());
@@ -31,7 +31,7 @@ fn check_stop(group: &SentinelGroup) -> Result<(), String> {
 
 /// Each long lease that it grants after the promotion is unknown to its successor.
 #[test]
-fn a_primary_stops_soon_after_a_plain_failover_also_if_one_sentinel_is_down() {
+fn a_primary_refuses_soon_after_a_plain_failover_also_if_one_sentinel_is_down() {
     on_every_server(|version| {
         for sentinels_down in [0, 1] {
             without_tilt(
@@ -39,7 +39,7 @@ fn a_primary_stops_soon_after_a_plain_failover_also_if_one_sentinel_is_down() {
                 |group| {
                     group.sentinels[..sentinels_down].iter().for_each(Server::kill9);
                     group.begin_failover(1);
-                    check_stop(group)
+                    check_refusal(group)
                 },
             );
         }
@@ -47,7 +47,7 @@ fn a_primary_stops_soon_after_a_plain_failover_also_if_one_sentinel_is_down() {
 }
 
 #[test]
-fn a_primary_stops_after_a_failover_that_began_in_a_short_stall() {
+fn a_primary_refuses_after_a_failover_that_began_in_a_short_stall() {
     on_every_server(|version| {
         without_tilt(
             || SentinelGroup::start(&Server::builder(version), NEVER),
@@ -58,7 +58,7 @@ fn a_primary_stops_after_a_failover_that_began_in_a_short_stall() {
                     group.begin_failover(1);
                 });
 
-                check_stop(group)
+                check_refusal(group)
             },
         );
     });
@@ -66,7 +66,7 @@ fn a_primary_stops_after_a_failover_that_began_in_a_short_stall() {
 
 /// A Sentinel's ping waits behind both commands, but the server has a tick between them.
 #[test]
-fn a_primary_stops_after_a_failover_that_slow_commands_have_caused() {
+fn a_primary_refuses_after_a_failover_that_slow_commands_have_caused() {
     on_every_server(|version| {
         without_tilt(
             || SentinelGroup::start(&Server::builder(version), Duration::from_secs(2)),
@@ -80,7 +80,7 @@ fn a_primary_stops_after_a_failover_that_slow_commands_have_caused() {
                     has_begun()
                 });
 
-                check_stop(group)
+                check_refusal(group)
             },
         );
     });
@@ -105,7 +105,7 @@ fn a_primary_that_is_paused_just_after_a_plain_failover_grants_nothing_when_it_w
 }
 
 #[test]
-fn a_partition_stops_a_primary_while_one_of_two_replicas_is_in_a_full_sync() {
+fn a_partition_makes_a_primary_refuse_while_one_of_two_replicas_is_in_a_full_sync() {
     on_every_server(|version| {
         let group = SentinelGroup::start(&Server::builder(version), NEVER);
         let (primary, syncing) = (&group.servers[0], &group.servers[2]);
@@ -122,7 +122,7 @@ fn a_partition_stops_a_primary_while_one_of_two_replicas_is_in_a_full_sync() {
         until_field(primary, "lock_stopped", "0");
 
         group.network.partition(&[0]);
-        until_stopped(primary);
+        until_refusing(primary);
     });
 }
 

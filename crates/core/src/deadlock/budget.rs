@@ -13,7 +13,7 @@ const REFILL: u64 = 1_000;
 /// The steps of one slice of deferred searching. Requests leave that many in the budget, so they can't starve it.
 const SLICE: u64 = 20_000;
 
-/// The most steps that the budget holds. It limits how long the search of one request stops the server.
+/// The most steps that the budget holds. It limits how long the search of one request stalls the server.
 const CAPACITY: u64 = 100_000;
 
 /// The steps that every request gets without the budget. They cover the shortcuts and a cycle of a few owners, so those

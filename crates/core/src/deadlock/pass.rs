@@ -137,7 +137,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Tries the next candidate for the start of a path.
+    /// Tries the next wait as the start of a path.
     fn begin_path(&mut self) {
         let wait = self.resume_at.pop().unwrap_or(self.finished);
         self.states[wait].is_in_resume_list = false;

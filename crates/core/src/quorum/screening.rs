@@ -30,14 +30,14 @@ pub struct Screening {
     has_surveyed: bool,
     verified: Vec<Box<[u8]>>,
     /// The connected replicas that are not verified.
-    candidates: Vec<Candidate>,
+    unverified: Vec<Unverified>,
     /// The challenges of the last [`WINDOW`], oldest first.
     challenges: VecDeque<Challenge>,
     next_challenge: Millis,
 }
 
 #[derive(Debug)]
-struct Candidate {
+struct Unverified {
     address: Box<[u8]>,
     answered: Vec<Challenge>,
 }
@@ -55,20 +55,20 @@ impl Screening {
     }
 
     /// Whether a connected replica is not verified.
-    pub fn has_candidates(&self) -> bool {
-        !self.candidates.is_empty()
+    pub fn has_unverified(&self) -> bool {
+        !self.unverified.is_empty()
     }
 
     /// Updates the list of the replicas, and marks the links that must not count as [`LinkState::Unverified`].
     pub fn survey(&mut self, links: &mut [Link<'_>], now: Millis) {
-        self.candidates.retain(|candidate| links.iter().any(|link| *link.address == *candidate.address));
+        self.unverified.retain(|replica| links.iter().any(|link| *link.address == *replica.address));
 
         for link in links {
             if self.is_verified(link.address) {
                 continue;
             }
 
-            let is_new = self.candidates.iter().all(|candidate| *candidate.address != *link.address);
+            let is_new = self.unverified.iter().all(|replica| *replica.address != *link.address);
             let is_syncing = link.state == LinkState::Syncing;
 
             // A sync that the first survey finds may have begun before the setting was made.
@@ -78,7 +78,7 @@ impl Screening {
             }
 
             if is_new {
-                self.candidates.push(Candidate { address: link.address.into(), answered: Vec::new() });
+                self.unverified.push(Unverified { address: link.address.into(), answered: Vec::new() });
                 self.next_challenge = now;
             }
             if !is_syncing {
@@ -95,28 +95,28 @@ impl Screening {
         let old = self.challenges.partition_point(|challenge| !is_recent(challenge));
         self.challenges.drain(..old);
 
-        for candidate in &mut self.candidates {
+        for replica in &mut self.unverified {
             let offset =
-                acks.iter().filter(|ack| *ack.address == *candidate.address).map(|ack| ack.offset).max();
+                acks.iter().filter(|ack| *ack.address == *replica.address).map(|ack| ack.offset).max();
             let answered = offset.and_then(|offset| challenge_at(&self.challenges, offset));
-            candidate.answered.retain(is_recent);
+            replica.answered.retain(is_recent);
 
-            if let Some(challenge) = answered.filter(|challenge| !candidate.answered.contains(challenge)) {
-                candidate.answered.push(challenge);
+            if let Some(challenge) = answered.filter(|challenge| !replica.answered.contains(challenge)) {
+                replica.answered.push(challenge);
                 self.next_challenge = now;
             }
         }
 
         let before = self.verified.len();
-        let passed = self.candidates.extract_if(.., |candidate| candidate.answered.len() >= ANSWERS);
-        self.verified.extend(passed.map(|candidate| candidate.address));
+        let passed = self.unverified.extract_if(.., |replica| replica.answered.len() >= ANSWERS);
+        self.verified.extend(passed.map(|replica| replica.address));
 
         self.verified.len() > before
     }
 
     /// Whether a challenge should be sent now, even if nothing else needs an acknowledgement.
     pub fn is_challenge_due(&self, now: Millis) -> bool {
-        self.has_candidates() && self.next_challenge <= now
+        self.has_unverified() && self.next_challenge <= now
     }
 
     /// A challenge was sent when the replication stream ended at this offset.

@@ -1,6 +1,6 @@
 //! Rule 14: the planned stop of the only replica.
 //!
-//! The majority of two servers is both of them. So a restart of the replica would stop all grants, and its full sync would
+//! The majority of two servers is both of them. So a restart of the replica would block all grants, and its full sync would
 //! then begin a quarantine. But the primary needs the replica only because that one could be promoted, and grant alone. It
 //! can't do that without a complete beacon. So the primary *spares* it in three steps:
 //!

@@ -101,7 +101,7 @@ pub enum Refusal {
     TooManyReplicas,
     /// Confirmed leases may have been lost. The quarantine ends in this many milliseconds.
     Quarantine(u64),
-    /// A replica that was in sync is missing. This stops only long leases.
+    /// A replica that was in sync is missing. This blocks only long leases.
     ReplicaMissing,
 }
 

@@ -326,7 +326,7 @@ impl World {
             self.replicate();
         }
 
-        // Without the setting `replicas`, only a primary that has stopped granting is safe.
+        // Without the setting `replicas`, only a primary that refuses to grant is safe.
         self.servers.swap(PRIMARY, REPLICA);
         self.stages().for_each(|stages| stages.swap(PRIMARY, REPLICA));
         self.servers[REPLICA].follow(self.now);

@@ -129,7 +129,7 @@ impl History {
 
     /// The shortest TTL that is safe for a holder which moves to the successor.
     ///
-    /// Its lease at the old primary must not end before that has stopped or was demoted. That takes over ten seconds after a
+    /// Its lease at the old primary must not end before that refuses to grant or was demoted. That takes over ten seconds after a
     /// promotion by hand, and while the primary has stalls that are each too short to cause doubt.
     pub(super) fn shortest_ttl(&self) -> u64 {
         let is_noticed_late = match self.fault {

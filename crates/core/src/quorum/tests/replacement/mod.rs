@@ -22,9 +22,9 @@ use std::{format, vec};
 enum Bug {
     /// The successor's quarantine ends five seconds early.
     ShorterMargin,
-    /// A stopped primary renews every lease.
+    /// A refusing primary renews every lease.
     RenewsOn,
-    /// A stopped primary renews none.
+    /// A refusing primary renews none.
     RenewsNothing,
 }
 
@@ -88,7 +88,7 @@ fn run(history: &History, mut locks: Vec<Lock>, bug: Option<Bug>) -> Result<(), 
     }
 
     match history.promotion.is_none() && old.renewal_limit(end).is_some() {
-        true => Err("a stop without an end".into()),
+        true => Err("a refusal without an end".into()),
         false => Ok(()),
     }
 }

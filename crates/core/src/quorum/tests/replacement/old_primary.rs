@@ -127,7 +127,7 @@ impl<'a> OldPrimary<'a> {
         }
 
         self.offset += u64::from(followers.iter().any(|follower| self.contact.must_ask(follower)));
-        self.next_survey = time + if self.contact.is_stopped(now) { STEP } else { 5 * STEP };
+        self.next_survey = time + if self.contact.is_refusing(now) { STEP } else { 5 * STEP };
     }
 
     fn seen_voters(&self, time: u64) -> Vec<Voter> {

@@ -1,8 +1,8 @@
-//! What a stopped primary does, and what ends its stop.
+//! What a refusing primary does, and what ends its refusal.
 
 use super::support::{
-    DEMOTION, STALL, assert_stays_stopped, assert_stopped, is_stop, replicated, stop, try_lock,
-    until_granting,
+    DEMOTION, STALL, assert_keeps_refusing, assert_refusing, is_maybe_replaced, make_refuse, replicated,
+    try_lock, until_granting,
 };
 use crate::support::group::until_field;
 use crate::support::syncs::{delay_full_syncs, start_tool};
@@ -11,11 +11,11 @@ use redislock_testkit::{Holder, Port, Server, cmd, eventually, holders, on_every
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Several surveys of a stopped primary.
+/// Several surveys of a refusing primary.
 const A_WHILE: Duration = Duration::from_millis(1_200);
 
 #[test]
-fn a_stopped_primary_refuses_only_grants_and_long_renewals() {
+fn a_primary_in_doubt_refuses_only_grants_and_long_renewals() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<1>(&Server::builder(version));
         let mut client = primary.connect();
@@ -23,7 +23,7 @@ fn a_stopped_primary_refuses_only_grants_and_long_renewals() {
         client.run("LOCK.ACQUIRE read anna 60000 SHARED").int();
         assert_eq!(primary.info("lock_stopped"), "0");
 
-        stop(&primary, &replicas);
+        make_refuse(&primary, &replicas);
 
         for request in [
             "LOCK.ACQUIRE free ben 1000",
@@ -37,11 +37,11 @@ fn a_stopped_primary_refuses_only_grants_and_long_renewals() {
             "LOCK.MRENEW 2 held read anna 600000",
         ] {
             let reply = client.run(request);
-            assert!(is_stop(&reply), "{request}: {reply:?}");
+            assert!(is_maybe_replaced(&reply), "{request}: {reply:?}");
         }
 
         let script = "return redis.pcall('LOCK.ACQUIRE', KEYS[1], 'ben', 1000)";
-        assert!(is_stop(&cmd!(client, "EVAL", script, 1, "free")));
+        assert!(is_maybe_replaced(&cmd!(client, "EVAL", script, 1, "free")));
 
         assert_eq!(client.run("LOCK.RENEW held anna 30000").int(), token);
         assert_eq!(client.run("LOCK.REENTER held anna 30000 HOLD 2").ints(), [2, token]);
@@ -68,7 +68,7 @@ fn a_stopped_primary_refuses_only_grants_and_long_renewals() {
 }
 
 #[test]
-fn waiters_keep_their_places_until_an_administrator_ends_the_stop() {
+fn waiters_keep_their_places_until_an_administrator_ends_the_refusal() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<1>(&Server::builder(version));
         let mut client = primary.connect();
@@ -81,7 +81,7 @@ fn waiters_keep_their_places_until_an_administrator_ends_the_stop() {
 
         // This lease ends during the stall, so its timer is due when the primary wakes.
         client.run("LOCK.RENEW expired anna 4000").int();
-        stop(&primary, &replicas);
+        make_refuse(&primary, &replicas);
         assert_eq!(client.run("LOCK.RELEASE released anna").int(), 0);
 
         assert_waits_after(&mut dora, 300);
@@ -99,7 +99,7 @@ fn waiters_keep_their_places_until_an_administrator_ends_the_stop() {
 }
 
 #[test]
-fn a_stop_ends_when_all_replicas_acknowledge_a_later_write() {
+fn a_refusal_ends_when_all_replicas_acknowledge_a_later_write() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<2>(&Server::builder(version));
 
@@ -109,10 +109,10 @@ fn a_stop_ends_when_all_replicas_acknowledge_a_later_write() {
         replicas.iter().for_each(Server::stop_signal);
         sleep(STALL - Duration::from_secs(2));
         primary.resume();
-        assert_stays_stopped(&primary, A_WHILE);
+        assert_keeps_refusing(&primary, A_WHILE);
 
         replicas[0].resume();
-        assert_stays_stopped(&primary, A_WHILE);
+        assert_keeps_refusing(&primary, A_WHILE);
 
         replicas[1].resume();
         until_granting(&primary);
@@ -120,14 +120,14 @@ fn a_stop_ends_when_all_replicas_acknowledge_a_later_write() {
 }
 
 #[test]
-fn a_stop_ends_when_a_replica_begins_a_full_sync_but_not_when_a_tool_does() {
+fn a_refusal_ends_when_a_replica_begins_a_full_sync_but_not_when_a_tool_does() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<1>(&Server::builder(version));
-        stop(&primary, &replicas);
+        make_refuse(&primary, &replicas);
 
         let _tool = start_tool(&primary);
         until_field(&primary, "connected_slaves", "2");
-        assert_stays_stopped(&primary, A_WHILE);
+        assert_keeps_refusing(&primary, A_WHILE);
 
         delay_full_syncs(&primary);
         replicas[0].kill9();
@@ -142,10 +142,10 @@ fn a_stop_ends_when_a_replica_begins_a_full_sync_but_not_when_a_tool_does() {
 }
 
 #[test]
-fn a_change_of_role_ends_a_stop() {
+fn a_change_of_role_ends_a_refusal() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<1>(&Server::builder(version));
-        stop(&primary, &replicas);
+        make_refuse(&primary, &replicas);
 
         let nobody = Port::take();
         cmd!(primary.connect(), "REPLICAOF", "127.0.0.1", nobody.number).assert_ok();
@@ -157,7 +157,7 @@ fn a_change_of_role_ends_a_stop() {
 }
 
 #[test]
-fn a_stop_ends_after_twelve_seconds_without_an_answer() {
+fn a_refusal_ends_after_twelve_seconds_without_an_answer() {
     on_every_server(|version| {
         let (primary, replicas) = replicated::<1>(&Server::builder(version));
         let mut client = primary.connect();
@@ -165,9 +165,9 @@ fn a_stop_ends_after_twelve_seconds_without_an_answer() {
         let mut ben = waiter(&primary, "k", "ben");
 
         let began = Instant::now();
-        stop(&primary, &replicas);
+        make_refuse(&primary, &replicas);
         client.run("LOCK.RELEASE k anna").int();
-        assert_stopped(&primary);
+        assert_refusing(&primary);
 
         // No command is needed for the hand-off.
         ben.set_patience(DEMOTION + TIMEOUT);
