@@ -15,9 +15,9 @@
 /* The data type, as TYPE shows it: nine characters, as Redis asks for. */
 #define REDISLOCK_TYPE "redislock"
 
-/* The version of the type's encoding in RDB files and DUMP payloads. Each lock also begins with a version of its own,
- * which is 4 for a weighted lock. All other locks have version 3: module 0.9.7 refuses version 4 without a weight. It
- * also refuses a higher number here, so either change would stop the replicas in a rolling upgrade. */
+/* The version of the type's encoding in RDB files and DUMP payloads. A module refuses data with a higher number than
+ * its own, so raising it would stop the older replicas in a rolling upgrade. Each lock also begins with a version of its
+ * own, which says whether it has weights: see crates/core/src/record.rs. */
 #define REDISLOCK_ENCODING 3
 
 /* The command that carries records to replicas and into the AOF. */
