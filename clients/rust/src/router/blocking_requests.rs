@@ -34,8 +34,8 @@ impl Router {
 
         // The timeout must include the time for which the server blocks, also if the request is sent again. A wait for
         // the lock has none, because the engine ends it.
-        request.timeout = request.transmit().and_then(Transmit::timeout).unwrap_or(Duration::MAX);
-        request.set_deadline_in(request.timeout, &mut self.cx);
+        request.timer.timeout = request.transmit().and_then(Transmit::timeout).unwrap_or(Duration::MAX);
+        request.timer.restart(&mut self.cx);
         request.attach(connection, &mut self.cx);
 
         // Without a timeout, only the slot map can show that the server has been replaced.
@@ -61,14 +61,14 @@ impl Router {
 
         let mut unanswered = overdue.filter(|renewal| renewal.group() == id.group).chain(pending);
         unanswered
-            .any(|other| matches!(other.question().ask, Ask::Renew { ttl, .. } if ttl < request.terms.ttl))
+            .any(|other| matches!(other.question().ask, Ask::Renew { ttl, .. } if ttl < request.terms().ttl))
     }
 
     /// Holds a request back until a connection is free, for at most one node timeout. Without that limit it could
     /// deadlock: all pooled connections may be waiting for a lock that its caller holds.
     fn wait_for_pool(&mut self, id: RequestId) {
         self.cx.reports.push(Report::HeldBack);
-        self.requests[id].set_deadline_in(self.cx.node_timeout, &mut self.cx);
+        self.requests[id].timer.set_in(self.cx.node_timeout, &mut self.cx);
 
         let is_finished = |other| self.requests.get(other).is_none();
         self.pool.add_to_backlog(id, is_finished);

@@ -3,11 +3,13 @@
 //! These are separate steps. If a release times out, its sender must hear that in time. But the release has to stay
 //! queued, or the lock would be blocked until its lease expires.
 
+use redislock_engine::Delivery;
+
 use super::errors::Failure;
 use super::message::{Payload, RequestId};
 use super::request::Request;
 use super::shared::MAX_SILENCE;
-use super::{RequestResult, Router};
+use super::{Event, RequestResult, Router};
 
 impl Router {
     /// Reports the result, forgets the request, and sends what has waited for it.
@@ -41,7 +43,7 @@ impl Router {
     /// Reports a failure, but keeps the request. If it still gets no reply, its connection is closed.
     pub(super) fn continue_in_background(&mut self, id: RequestId, why: Failure) {
         self.report_result(id, Err(why));
-        self.requests[id].set_deadline_in(MAX_SILENCE, &mut self.cx);
+        self.requests[id].timer.set_in(MAX_SILENCE, &mut self.cx);
     }
 
     /// Gives the sender of a request its result, unless it has had one.
@@ -57,12 +59,21 @@ impl Router {
             return;
         }
 
-        // The router is the sender of this request, and reads the setting again. Sessions use only a node's entry server.
-        if matches!(request.message.payload, Payload::ReadIdleTimeout) && result.is_err() {
-            self.servers[request.node].idle_timeout.invalidate();
-        }
-        if let Some(event) = request.result_event(result) {
-            self.events.push_back(event);
+        match &request.message.payload {
+            Payload::Lock(transmit) => {
+                let delivery = Delivery {
+                    replies: result,
+                    sent: request.times_sent(),
+                    lease_start: request.lease_start,
+                };
+                self.events.push_back(Event::Delivered(transmit.clone(), delivery));
+            }
+            Payload::Commands { .. } => self.events.push_back(Event::Replied(id, result)),
+            // The router is the sender of this request, and reads the setting again. Sessions use only a node's entry server.
+            Payload::ReadIdleTimeout if result.is_err() => {
+                self.servers[request.node].idle_timeout.invalidate()
+            }
+            _ => {}
         }
     }
 
@@ -72,7 +83,7 @@ impl Router {
     /// Success tells the sender that no copy can arrive any more, so only the last one reports it. A copy that was resent
     /// does report at once: its result warns the sender that the first attempt may still arrive.
     fn leaves_success_to_other_copy(&self, request: &Request) -> bool {
-        if !request.is_release() || request.was_resent() {
+        if !request.is_release() || request.times_sent() > 1 {
             return false;
         }
 

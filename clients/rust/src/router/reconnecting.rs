@@ -110,14 +110,14 @@ impl Router {
         let Some(request) = self.requests.get_mut(id) else { return };
         request.forget_route(&mut self.cx);
 
-        let lease_may_remain = self.cx.now.since(request.created_at) < request.terms.ttl;
+        let lease_may_remain = self.cx.now.since(request.timer.created_at) < request.terms().ttl;
         if request.is_release_or_downgrade() && lease_may_remain {
             // The new connection gets the full time to reply.
-            if request.is_in_background() {
-                request.set_deadline_in(MAX_SILENCE, &mut self.cx);
+            if request.has_result {
+                request.timer.set_in(MAX_SILENCE, &mut self.cx);
             }
             self.route(id);
-        } else if !request.was_sent() && request.may_retry(why, self.cx.now) {
+        } else if !request.was_sent() && request.timer.may_retry(why, self.cx.now) {
             self.retry_later(id);
         } else {
             self.finish(id, Err(why.clone()));

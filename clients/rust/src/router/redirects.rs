@@ -16,6 +16,34 @@ use super::slots::Redirect;
 /// Limits the redirections of one request, because servers that disagree about a slot send it back and forth.
 const MAX_REDIRECTS: u32 = 16;
 
+/// What one request has to remember of its redirections.
+#[derive(Default)]
+pub(super) struct Redirects {
+    /// How many it has followed since its last backoff.
+    count: u32,
+    /// The replies so far, if only some of the commands were redirected.
+    earlier_replies: Vec<Value>,
+}
+
+impl Redirects {
+    pub(super) fn reset_count(&mut self) {
+        self.count = 0;
+    }
+
+    /// Takes the earlier replies, and replaces the redirections among them by the latest replies.
+    fn merge(&mut self, latest: Vec<Value>) -> Vec<Value> {
+        let mut replies = take(&mut self.earlier_replies);
+        if replies.is_empty() {
+            return latest;
+        }
+
+        for (redirect, reply) in replies.iter_mut().filter(|reply| is_redirect(reply)).zip(latest) {
+            *redirect = reply;
+        }
+        replies
+    }
+}
+
 impl Router {
     /// Sends a redirected request to its new server, and returns `None`. Otherwise it returns the final replies.
     pub(super) fn follow_redirect(
@@ -41,14 +69,14 @@ impl Router {
         }
 
         let redirect = match replies.iter().find_map(Redirect::parse) {
-            Some(redirect) if request.redirects < MAX_REDIRECTS => redirect,
-            _ => return Some(merge(take(&mut request.earlier_replies), replies)),
+            Some(redirect) if request.redirects.count < MAX_REDIRECTS => redirect,
+            _ => return Some(request.redirects.merge(replies)),
         };
 
         if let Payload::Commands { commands, .. } = &mut request.message.payload {
             let redirected = commands.iter().zip(&replies).filter(|(_, reply)| is_redirect(reply));
             *commands = redirected.map(|(command, _)| command.clone()).collect();
-            request.earlier_replies = merge(take(&mut request.earlier_replies), replies);
+            request.redirects.earlier_replies = request.redirects.merge(replies);
         } else if !is_redirect(&replies[0]) && !request.is_release_or_downgrade() {
             // Only a later command was redirected. Resending the whole request would run the first one twice, which is
             // safe only for a release or a downgrade. So the sender gets these replies, with the redirection among them.
@@ -57,7 +85,7 @@ impl Router {
 
         // What is sent next counts as a first attempt: it has not run, or is safe to repeat.
         request.mark_not_run(&mut self.cx);
-        request.redirects += 1;
+        request.redirects.count += 1;
         request.message.needs_asking = !redirect.is_permanent;
         request.target = Some(self.servers.learn_redirect(server, &redirect, &mut self.cx));
 
@@ -69,16 +97,4 @@ impl Router {
 
 fn is_redirect(reply: &Value) -> bool {
     Redirect::parse(reply).is_some()
-}
-
-/// Replaces the redirections among the earlier replies by the latest replies.
-fn merge(mut earlier: Vec<Value>, latest: Vec<Value>) -> Vec<Value> {
-    if earlier.is_empty() {
-        return latest;
-    }
-
-    for (redirect, reply) in earlier.iter_mut().filter(|reply| is_redirect(reply)).zip(latest) {
-        *redirect = reply;
-    }
-    earlier
 }

@@ -33,11 +33,11 @@ impl Router {
     pub(super) fn route(&mut self, id: RequestId) {
         let Some(server) = self.choose_server(id) else { return };
         let request = &self.requests[id];
-        let operation = request.operation;
-        let is_session = request.terms.session;
+        let operation = request.operation();
+        let is_session = request.terms().session;
 
-        let may_block = request.is_wait() || request.terms.replicas_for(operation).is_some();
-        let can_use_mailbox = self.servers[server].mailbox.accepts(&request.terms, self.cx.now);
+        let may_block = request.is_wait() || request.terms().replicas_for(operation).is_some();
+        let can_use_mailbox = self.servers[server].mailbox.accepts(request.terms(), self.cx.now);
 
         // A request that may block goes on in an outage, since it may get a connection of its own.
         if !may_block && let Some(why) = self.servers[server].shared.failure(&self.cx) {
@@ -85,12 +85,12 @@ impl Router {
         let request = &self.requests[id];
         self.servers.refresh_slots_soon(server, &mut self.cx);
 
-        let delay = request.timeout / SPARE_DELAY_DIVISOR;
+        let delay = request.timer.timeout / SPARE_DELAY_DIVISOR;
         self.servers[server].shared.open_spare(request, self.has_sessions, delay, &mut self.cx);
 
         if request.is_release_or_downgrade() {
             self.queue_release_in_outage(id, server, why);
-        } else if request.may_retry(&why, self.cx.now) {
+        } else if request.timer.may_retry(&why, self.cx.now) {
             self.retry_later(id);
         } else {
             self.write_renewal_in_outage(id, server);
@@ -123,13 +123,13 @@ impl Router {
         let cannot_connect = self.servers[server].shared.connect_error().is_some();
 
         // A node that was never reached has granted nothing, unless the lock was taken over from another process.
-        let may_have_lease = self.was_reached[request.node] || request.terms.takes_over;
+        let may_have_lease = self.was_reached[request.node] || request.terms().takes_over;
         if cannot_connect && !may_have_lease {
             return self.finish(id, Err(why));
         }
 
         // If the sender can't wait, it gets the error now, and the release stays queued.
-        if cannot_connect && !request.may_retry(&why, self.cx.now) {
+        if cannot_connect && !request.timer.may_retry(&why, self.cx.now) {
             self.continue_in_background(id, why);
         }
         self.send_shared(id, server);
@@ -157,7 +157,7 @@ impl Router {
             self.send_shared(id, server);
         } else {
             // It gets a new deadline when its turn comes.
-            self.requests[id].set_deadline(Moment::NEVER, &mut self.cx);
+            self.requests[id].timer.set(Moment::NEVER, &mut self.cx);
         }
     }
 
@@ -168,7 +168,7 @@ impl Router {
 
         if state.mailbox.server_waits_for_replicas() {
             // The server's own wait comes on top of the round trip.
-            request.set_deadline_in(request.timeout + REPLICA_TIMEOUT, &mut self.cx);
+            request.timer.set_in(request.timer.timeout + REPLICA_TIMEOUT, &mut self.cx);
             return self.send_via_mailbox(id, server);
         }
 
@@ -184,13 +184,17 @@ impl Router {
     pub(super) fn send_again(&mut self, id: RequestId) {
         let Some(request) = self.requests.get_mut(id) else { return };
         request.message.via = None;
-        request.set_deadline_in(request.timeout, &mut self.cx);
+        request.timer.restart(&mut self.cx);
         self.route(id);
     }
 
     /// Routes a request again after a short, random delay.
     pub(super) fn retry_later(&mut self, id: RequestId) {
-        self.requests[id].back_off(&mut self.cx);
-        self.servers.refresh_slots_soon(self.requests[id].server, &mut self.cx);
+        let request = &mut self.requests[id];
+        request.forget_route(&mut self.cx);
+        request.redirects.reset_count();
+        request.timer.begin_backoff(&mut self.cx);
+
+        self.servers.refresh_slots_soon(request.server, &mut self.cx);
     }
 }

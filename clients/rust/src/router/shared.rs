@@ -126,7 +126,7 @@ impl SharedConnection {
     }
 
     pub(super) fn note_timeout(&mut self, request: &Request) {
-        self.silent_since.get_or_insert(request.created_at);
+        self.silent_since.get_or_insert(request.timer.created_at);
     }
 
     /// Reconnects, at once if the connection was open, and otherwise after a backoff. Requests wait for the first

@@ -30,10 +30,10 @@ pub(super) struct Spare {
 
 /// Returns the grace period that this stuck request allows, or `None` if it is not worth a spare.
 pub(super) fn grace_period_for(request: &Request, has_sessions: bool, cx: &Context) -> Option<Duration> {
-    let renews_ordinary_lease = matches!(request.operation, Ask::Renew { .. }) && !request.terms.session;
+    let renews_ordinary_lease = matches!(request.operation(), Ask::Renew { .. }) && !request.terms().session;
 
     if renews_ordinary_lease {
-        Some(request.timeout / RENEWAL_GRACE_DIVISOR)
+        Some(request.timer.timeout / RENEWAL_GRACE_DIVISOR)
     } else if has_sessions {
         // Only saving a lease is worth ending the sessions early.
         None

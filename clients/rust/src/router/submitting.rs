@@ -41,9 +41,7 @@ impl Router {
         give_up_at: Option<Moment>,
     ) -> RequestId {
         let id = self.register(node, commands);
-        if let Some(give_up_at) = give_up_at {
-            self.requests[id].give_up_at = give_up_at;
-        }
+        self.requests[id].timer.give_up_at = give_up_at;
 
         self.route(id);
         id
@@ -94,7 +92,7 @@ impl Router {
         let terms = &release.question().terms;
         let shared = self.servers.of_lock(node, terms).shared.id();
 
-        let must_be_withdrawn = |request: &&Request| match request.operation {
+        let must_be_withdrawn = |request: &&Request| match request.operation() {
             // These grant nothing, so they do no harm if they run late.
             Ask::Release | Ask::Downgrade => false,
             // The outer holds still need their renewal.

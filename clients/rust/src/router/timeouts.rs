@@ -1,7 +1,7 @@
 //! Fails requests that get no reply in time, so that an unresponsive server holds up no caller.
 //!
-//! Each request has one timer, its `deadline`. At first that is its `timeout` after it was made. A sender that can wait out
-//! an outage also sets `give_up_at`, and then the timer is moved there before the request fails.
+//! Each request has one [timer](super::timer), which first runs for the timeout of one attempt. If the sender can wait out
+//! an outage, the timer is then moved to the end of that time before the request fails.
 //!
 //! A request that fails may still run, so some are not forgotten. They *continue in the background*: the sender gets the
 //! failure, but the request stays on its connection, with a new and longer timer.
@@ -24,11 +24,11 @@ use super::{Event, Router};
 impl Router {
     /// Applies the table above to all requests whose timers have run out.
     pub(super) fn run_request_timers(&mut self) {
-        let due = self.requests.iter().filter(|request| request.deadline() <= self.cx.now);
+        let due = self.requests.iter().filter(|request| request.timer.deadline() <= self.cx.now);
 
         for id in due.map(|request| request.id).collect::<Vec<_>>() {
             // Handling an earlier request may have finished or resent this one.
-            if self.requests.get(id).is_some_and(|request| request.deadline() <= self.cx.now) {
+            if self.requests.get(id).is_some_and(|request| request.timer.deadline() <= self.cx.now) {
                 self.handle_deadline(id);
             }
         }
@@ -36,17 +36,16 @@ impl Router {
 
     fn handle_deadline(&mut self, id: RequestId) {
         let request = &mut self.requests[id];
-        if request.is_backing_off {
-            request.is_backing_off = false;
+        if request.timer.end_backoff() {
             return self.send_again(id);
         }
 
-        let no_reply = request.timeout_failure();
+        let no_reply = request.timer.failure();
         let shared = self.servers[request.server].shared.id();
 
         match request.connection() {
             None => self.time_out_without_connection(id, no_reply),
-            Some(connection) if request.is_in_background() => self.close(connection, &no_reply),
+            Some(connection) if request.has_result => self.close(connection, &no_reply),
             Some(connection) if Some(connection) == shared => {
                 self.time_out_on_shared(id, connection, no_reply)
             }
@@ -57,8 +56,8 @@ impl Router {
     /// Fails a request that waits for a release, the pool or the mailbox, and says what it has waited for.
     fn time_out_without_connection(&mut self, id: RequestId, no_reply: Failure) {
         let request = &mut self.requests[id];
-        if self.cx.now < request.give_up_at {
-            return request.set_deadline(request.give_up_at, &mut self.cx);
+        if let Some(give_up_at) = request.timer.waits_until(self.cx.now) {
+            return request.timer.set(give_up_at, &mut self.cx);
         }
 
         let why = if self.requests.has_release_of_same_owner(id) {
@@ -74,17 +73,17 @@ impl Router {
     fn time_out_on_shared(&mut self, id: RequestId, connection: ConnectionId, no_reply: Failure) {
         // The server replies in order. While it works through earlier requests, each reply restarts this one's timeout.
         let request = &mut self.requests[id];
-        let restarted = self.servers[request.server].shared.last_progress().after(request.timeout);
+        let restarted = self.servers[request.server].shared.last_progress().after(request.timer.timeout);
         if self.cx.now < restarted {
-            return request.set_deadline(restarted, &mut self.cx);
+            return request.timer.set(restarted, &mut self.cx);
         }
 
         // This sends a ping, and may open a spare connection. The request stays where it is.
         self.investigate_timeout(id);
 
         let request = &mut self.requests[id];
-        if self.cx.now < request.give_up_at {
-            return request.set_deadline(request.give_up_at, &mut self.cx);
+        if let Some(give_up_at) = request.timer.waits_until(self.cx.now) {
+            return request.timer.set(give_up_at, &mut self.cx);
         }
 
         if let Some(renewal) = request.sent_renewal() {

@@ -30,11 +30,11 @@ impl Router {
 
                 if request.is_wait() {
                     // The coordinator ends the wait at its timeout, and the mailbox's reader notices a dead server.
-                    request.set_deadline(Moment::NEVER, &mut self.cx);
+                    request.timer.set(Moment::NEVER, &mut self.cx);
                     self.report_wait_status(id, STILL_QUEUED);
                 } else {
                     // It waits only for the replicas to acknowledge its grant.
-                    request.set_deadline_in(request.timeout + REPLICA_TIMEOUT, &mut self.cx);
+                    request.timer.set_in(request.timer.timeout + REPLICA_TIMEOUT, &mut self.cx);
                 }
             }
             reply if has_code(reply, "NOMAILBOX") => {
@@ -43,7 +43,7 @@ impl Router {
             }
             // The server has decided at once. If it has granted, the holder can count its lease from the request.
             _ => {
-                request.lease_start = Some(request.created_at);
+                request.lease_start = Some(request.timer.created_at);
                 self.finish(id, Ok(replies));
             }
         }
