@@ -3,7 +3,7 @@
 
 In src and in the core, a layer may import only the layers that ARCHITECTURE.md lists below it. There and in the
 other crates of CRATES, no files may import each other, directly or through others. In the CLI, only main.rs may import
-a subcommand. Tests are left out.
+a subcommand. In the crates of NESTED, a file may import its parent modules. Tests are left out.
 """
 
 import re
@@ -15,7 +15,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 LAYERED = ["src", "crates/core/src"]
 CLI = "clients/cli/src"
-CRATES = [*LAYERED, "crates/engine/src", "crates/redlock/src", CLI]
+# Their files add methods to a parent's type, or use a macro that is exported at the root.
+NESTED = ["clients/rust/src", "crates/testkit/src"]
+CRATES = [*LAYERED, *NESTED, "crates/engine/src", "crates/redlock/src", "benches/peers/rust", CLI]
 SUBCOMMANDS = ["detached", "doctor", "exec", "inspect", "top"]
 
 # A module's path within its crate, such as ("ffi", "context").
@@ -123,6 +125,8 @@ def problems() -> Iterator[str]:
             yield from upward_imports(crate, graph, files)
         if crate == CLI:
             yield from imports_of_subcommands(graph, files)
+        if crate in NESTED:
+            graph = {module: {it for it in imports if it != module[: len(it)]} for module, imports in graph.items()}
 
         try:
             TopologicalSorter(graph).prepare()

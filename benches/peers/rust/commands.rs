@@ -9,8 +9,9 @@ use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{Client, Cmd, FromRedisValue, Script, Value};
 use tokio::time::timeout;
 
-use crate::locks::KEY;
 use crate::timer::sleep_exactly;
+
+pub(crate) const KEY: &str = "contested";
 
 /// What those who use BLPOP pass on to each other lies here.
 const LIST: &str = "passed on";

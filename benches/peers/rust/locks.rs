@@ -6,9 +6,7 @@ use redislock_client::{Guard, Locker};
 use redislock_redlock::{Redlock, RedlockGuard};
 use rslock::{LockGuard, LockManager};
 
-use crate::commands::{Commands, Owner};
-
-pub(crate) const KEY: &str = "contested";
+use crate::commands::{Commands, KEY, Owner};
 
 /// What makes locks of one kind.
 pub(crate) enum Contestant {

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use crate::clock::{self, Clock};
 use crate::disk;
-use crate::login;
+use crate::module::module_path;
 use crate::power;
-use crate::server::Server;
 use crate::version::Version;
 
 /// The `appendfsync` policy.
@@ -21,7 +20,7 @@ pub enum Fsync {
     No,
 }
 
-/// Settings of a server to start, from [`Server::builder`].
+/// Settings of a server to start, from [`Server::builder`](crate::Server::builder).
 #[derive(Clone, Debug)]
 pub struct Builder {
     pub(crate) version: Version,
@@ -81,7 +80,7 @@ impl Builder {
         self
     }
 
-    /// Loads this shared object instead of [`module_path`](crate::module_path).
+    /// Loads this shared object instead of [`module_path`].
     #[must_use]
     pub fn module(mut self, path: impl Into<PathBuf>) -> Self {
         self.module = Some(path.into());
@@ -170,13 +169,13 @@ impl Builder {
         self.preload(clock::LIBRARY).env("REDISLOCK_CLOCK", clock.file().display().to_string())
     }
 
-    /// Records what the server syncs, for [`Server::lose_power`] and [`Server::reboot`].
+    /// Records what the server syncs, for [`Server::lose_power`](crate::Server::lose_power) and [`Server::reboot`](crate::Server::reboot).
     #[must_use]
     pub fn can_lose_power(self) -> Self {
         self.preload(power::LIBRARY)
     }
 
-    /// Lets [`Server::set_disk_fault`] make writes of the lease file stall or fail.
+    /// Lets [`Server::set_disk_fault`](crate::Server::set_disk_fault) make writes of the lease file stall or fail.
     #[must_use]
     pub fn faulty_disk(self) -> Self {
         self.preload(disk::FAULTY_LIBRARY)
@@ -201,44 +200,13 @@ impl Builder {
             .config("cluster-node-timeout", "3000")
     }
 
-    /// Starts the server as a replica. [`wait_in_sync`](crate::wait_in_sync) waits until it has caught up.
-    #[must_use]
-    pub fn replica_of(self, primary: &Server) -> Self {
-        let replica = match primary.password() {
-            Some(password) => self.default_user_on().config("masterauth", password),
-            None => self,
-        };
-        replica.config("replicaof", format!("127.0.0.1 {}", primary.port()))
-    }
-
     /// Starts the server as a replica of a loopback port, such as that of a [`Proxy`](crate::Proxy).
     #[must_use]
     pub fn replica_of_port(self, port: u16) -> Self {
         self.config("replicaof", format!("127.0.0.1 {port}"))
     }
 
-    /// Starts a Sentinel, without the module, that monitors `primary` with a quorum of 1.
-    #[must_use]
-    pub fn sentinel_of(mut self, primary: &Server) -> Self {
-        self.is_sentinel = true;
-        self.needs_login = false;
-        self.configs.clear();
-        let sentinel = self
-            .without_module()
-            .config("bind", "127.0.0.1")
-            .config("sentinel monitor", format!("primary 127.0.0.1 {} 1", primary.port()))
-            .config("sentinel down-after-milliseconds", "primary 200")
-            .config("sentinel failover-timeout", "primary 2000");
-
-        if !login::is_needed(primary.port()) {
-            return sentinel;
-        }
-        sentinel
-            .config("sentinel auth-user", format!("primary {}", login::USER))
-            .config("sentinel auth-pass", format!("primary {}", login::PASSWORD))
-    }
-
-    /// Sets `requirepass`. [`Server::connect`] authenticates with this password.
+    /// Sets `requirepass`. [`Server::connect`](crate::Server::connect) authenticates with this password.
     #[must_use]
     pub fn requires_password(mut self, password: &str) -> Self {
         self.password = Some(password.to_owned());
@@ -267,31 +235,10 @@ impl Builder {
         self
     }
 
-    /// Starts the server, and waits until it has loaded its data and replies to PING.
-    ///
-    /// # Panics
-    /// If the server fails to start. The message includes its log.
-    #[track_caller]
-    pub fn start(self) -> Server {
-        let version = self.version;
-        match self.try_start() {
-            Ok(server) => server,
-            Err(log) => panic!("{version} does not start:\n{log}"),
-        }
-    }
-
-    /// Like [`start`](Builder::start), for a server that may fail to start.
-    ///
-    /// # Errors
-    /// Returns the server's log if it fails to start.
-    pub fn try_start(self) -> Result<Server, String> {
-        Server::from_builder(self)
-    }
-
     pub(crate) fn file(&self, port: u16, dir: &Path) -> String {
         let mut lines = vec![format!("port {port}"), format!("dir {}", quoted(&dir.display().to_string()))];
         lines.extend(self.configs.iter().map(|(name, value)| format!("{name} {value}")));
-        let module = self.module.clone().unwrap_or_else(crate::module_path);
+        let module = self.module.clone().unwrap_or_else(module_path);
         if !module.as_os_str().is_empty() {
             let mut line = format!("loadmodule {}", quoted(&module.display().to_string()));
             for arg in &self.module_args {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::builder::Builder;
+use crate::login;
 use crate::network::Network;
 use crate::replication::wait_in_sync;
 use crate::server::Server;
@@ -108,5 +109,28 @@ impl SentinelGroup {
     #[track_caller]
     pub fn begin_failover(&self, asked: usize) {
         eventually(PATIENCE, || !self.sentinels[asked].connect().run("SENTINEL FAILOVER primary").is_error());
+    }
+}
+
+impl Builder {
+    /// Starts a Sentinel, without the module, that monitors `primary` with a quorum of 1.
+    #[must_use]
+    pub fn sentinel_of(mut self, primary: &Server) -> Self {
+        self.is_sentinel = true;
+        self.needs_login = false;
+        self.configs.clear();
+        let sentinel = self
+            .without_module()
+            .config("bind", "127.0.0.1")
+            .config("sentinel monitor", format!("primary 127.0.0.1 {} 1", primary.port()))
+            .config("sentinel down-after-milliseconds", "primary 200")
+            .config("sentinel failover-timeout", "primary 2000");
+
+        if !login::is_needed(primary.port()) {
+            return sentinel;
+        }
+        sentinel
+            .config("sentinel auth-user", format!("primary {}", login::USER))
+            .config("sentinel auth-pass", format!("primary {}", login::PASSWORD))
     }
 }

@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use redislock_engine::{Call, Config, Id, LockId, Mode, Moment, State, Terms, Wait, millis};
 
-use super::node::{Nanos, nanos};
+use super::protocol::{Nanos, nanos};
 use crate::dispatcher::{Dispatcher, Operation, Outcome};
 use crate::router::Router;
 

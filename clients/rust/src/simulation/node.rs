@@ -1,146 +1,11 @@
 //! A simulated server: the commands that the coordinator uses, on a clock of its own.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redis::{Arg, Cmd, Value};
-use redislock_engine::{Ask, Id, Mode, Terms};
+use redislock_engine::{Ask, Terms};
 
-use super::mailbox::{Letter, Mailbox, Via};
-use crate::router::message::{Message, Payload};
-
-/// Nanoseconds.
-pub(super) type Nanos = u64;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sender {
-    pub(super) client: usize,
-    pub(super) connection: Id,
-    pub(super) serial: u64,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Command {
-    pub(super) ask: Ask,
-    ttl: Duration,
-    nth: Option<u32>,
-    is_shared: bool,
-    binds: bool,
-    has_gt: bool,
-    pub(super) is_blind_probe: bool,
-    pub(super) reads_holders: bool,
-    downgrades: bool,
-    reads_mailbox: bool,
-    pub(super) via: Option<Via>,
-}
-
-impl Command {
-    pub(super) fn new(terms: &Terms, ask: Ask) -> Self {
-        let ttl = match ask {
-            Ask::Queue { blocking_ttl: ttl, .. } | Ask::Renew { ttl, .. } => ttl,
-            _ => terms.ttl,
-        };
-
-        Self {
-            ask,
-            ttl,
-            nth: terms.nth,
-            is_shared: terms.mode != Mode::Exclusive,
-            binds: false,
-            has_gt: false,
-            downgrades: ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades,
-            is_blind_probe: false,
-            reads_holders: false,
-            reads_mailbox: false,
-            via: None,
-        }
-    }
-
-    pub(super) fn of(message: &Message) -> Self {
-        let Message { payload, via, .. } = message;
-        let mut command = match payload {
-            Payload::Lock(transmit) => Self::new(&transmit.question().terms, transmit.question().ask),
-            Payload::Ping => Self::new(&Terms::default(), Ask::Ping),
-            _ => Self::new(&Terms::default(), Ask::Other),
-        };
-
-        let commands = message.commands();
-        let sends =
-            |word: &[u8]| commands.iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word));
-        command.binds = sends(b"SESSION");
-        command.has_gt = sends(b"GT");
-        command.reads_holders = command.ask == Ask::Other && sends(b"LOCK.INFO");
-        command.is_blind_probe = command.ask == Ask::Other && sends(b"LOCK.ACQUIRE");
-        command.reads_mailbox = matches!(payload, Payload::ReadMailbox);
-
-        if let Some(via) = via {
-            let mailbox =
-                String::from_utf8_lossy(&via.mailbox).parse().expect("a simulated server has named it");
-            command.via = Some(Via { mailbox, number: via.number });
-            if let Ask::Queue { ttl, .. } = command.ask {
-                command.ttl = ttl;
-            }
-        }
-        command
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Reply {
-    Fence(u64),
-    Null,
-    Held(u64),
-    Error(&'static str),
-    Pending,
-    Mail {
-        mailbox: u64,
-        cursor: u64,
-        letters: Vec<Letter>,
-    },
-    NoIdleLimit,
-    /// Their tokens, by their owners.
-    Holders(BTreeMap<u64, u64>),
-}
-
-impl Reply {
-    pub(super) fn values(self) -> Vec<Value> {
-        let error = |text: &str| redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap();
-        vec![match self {
-            Self::Fence(fence) => Value::Int(fence as i64),
-            Self::Null => Value::Nil,
-            Self::Held(fence) => error(&format!("HELD {fence} by this owner")),
-            Self::Error(text) => error(text),
-            Self::Pending => Value::SimpleString("PENDING".into()),
-            Self::Mail { mailbox, cursor, letters } => {
-                let letters = Value::Array(letters.iter().map(Letter::value).collect());
-                Value::Array(vec![bulk(&mailbox.to_string()), Value::Int(cursor as i64), letters])
-            }
-            Self::Holders(holders) => {
-                let holder = |(owner, fence): (u64, u64)| {
-                    let owner = (bulk("owner"), bulk(&owner.to_string()));
-                    Value::Map(vec![owner, (bulk("fence"), Value::Int(fence as i64))])
-                };
-                Value::Map(vec![(bulk("holders"), Value::Array(holders.into_iter().map(holder).collect()))])
-            }
-            Self::NoIdleLimit => Value::Map(vec![(bulk("timeout"), bulk("0"))]),
-        }]
-    }
-}
-
-impl Letter {
-    fn value(&self) -> Value {
-        let int = |number: u64| Value::Int(number as i64);
-        Value::Array(match self.reply {
-            Reply::Fence(fence) => vec![int(self.id), bulk("granted"), int(fence), int(1), int(self.lease)],
-            Reply::Error(text) => vec![int(self.id), bulk("error"), bulk(text)],
-            _ => vec![int(self.id), bulk("refused")],
-        })
-    }
-}
-
-fn bulk(text: &str) -> Value {
-    Value::BulkString(text.into())
-}
+use super::mailbox::{Mailboxes, Outcome};
+use super::protocol::{Command, Letter, Nanos, Reply, Sender, nanos};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Holder {
@@ -148,7 +13,7 @@ pub(super) struct Holder {
     pub(super) deadline: Nanos,
     pub(super) fence: u64,
     /// The mailbox that has its grant, while no reply has shown it.
-    pub(super) unshown_in: Option<u64>,
+    unshown_in: Option<u64>,
     holds: u32,
     is_shared: bool,
     session: Option<Sender>,
@@ -178,9 +43,8 @@ pub(super) struct Node {
     pub(super) holders: Vec<Holder>,
     pub(super) queue: Vec<Waiter>,
     /// Answers to requests that have blocked.
-    pub(super) replies: Vec<(Sender, Reply)>,
-    pub(super) mailboxes: Vec<Mailbox>,
-    pub(super) mailboxes_made: u64,
+    replies: Vec<(Sender, Reply)>,
+    pub(super) mailboxes: Mailboxes,
     /// Whether the clients' ACL user lacks the permission for `LOCK.NEXT` here.
     pub(super) denies_mailboxes: bool,
     counter: u64,
@@ -201,8 +65,7 @@ impl Node {
             holders: Vec::new(),
             queue: Vec::new(),
             replies: Vec::new(),
-            mailboxes: Vec::new(),
-            mailboxes_made: 0,
+            mailboxes: Mailboxes::default(),
             denies_mailboxes: false,
             counter: 0,
             quarantine_until: 0,
@@ -291,19 +154,29 @@ impl Node {
     pub(super) fn disconnect(&mut self, now: Nanos, is_closed: impl Fn(Sender) -> bool) {
         self.queue.retain(|waiter| waiter.command.via.is_some() || !is_closed(waiter.sender));
         self.holders.retain(|holder| !holder.session.is_some_and(&is_closed));
-        self.disconnect_readers(now, is_closed);
+        self.mailboxes.disconnect_readers(self.clock(now), is_closed);
     }
 
     fn answer(&mut self, waiter: Waiter, reply: Reply) {
-        match waiter.command.via {
-            Some(via) => self.post(via, waiter.owner, reply),
-            None => self.replies.push((waiter.sender, reply)),
+        let Some(via) = waiter.command.via else { return self.replies.push((waiter.sender, reply)) };
+
+        if let Some(holder) = self.holder(waiter.owner).filter(|_| matches!(reply, Reply::Fence(_))) {
+            holder.unshown_in = Some(via.mailbox);
         }
+        self.mailboxes.post(via, waiter.owner, reply);
     }
 
     fn refuse_waiters(&mut self, is_over: impl Fn(&Waiter) -> bool) {
         for waiter in self.queue.extract_if(.., |waiter| is_over(waiter)).collect::<Vec<_>>() {
             self.answer(waiter, Reply::Null);
+        }
+    }
+
+    /// The requests of an expired mailbox leave their queues, and the grants that no reply has shown are undone.
+    fn expire_mailboxes(&mut self, clock: Nanos) {
+        for name in self.mailboxes.expire(clock, &mut self.replies) {
+            self.queue.retain(|waiter| waiter.command.via.is_none_or(|via| via.mailbox != name));
+            self.holders.retain(|holder| holder.unshown_in != Some(name));
         }
     }
 
@@ -322,8 +195,10 @@ impl Node {
             let reply = self.grant(now, waiter);
             self.answer(waiter, reply);
         }
-        self.answer_reads(clock);
-        let ends = self.queue.iter().filter_map(|waiter| waiter.ends).chain(self.mailbox_deadlines());
+        self.mailboxes.answer_reads(clock, &mut self.replies, |outcome, arrived| {
+            letter(&mut self.holders, outcome, arrived)
+        });
+        let ends = self.queue.iter().filter_map(|waiter| waiter.ends).chain(self.mailboxes.deadlines());
         let deadlines = self.holders.iter().filter(|_| !self.queue.is_empty()).map(|holder| holder.deadline);
         let next = ends.chain(deadlines).min().map(|local| self.true_time(local).max(now + 1000));
         (std::mem::take(&mut self.replies), next)
@@ -338,7 +213,9 @@ impl Node {
             Ask::Other if command.reads_mailbox && self.denies_mailboxes => {
                 return Some(Reply::Error("NOPERM"));
             }
-            Ask::Other if command.reads_mailbox => return self.read(now, sender, command.via),
+            Ask::Other if command.reads_mailbox => {
+                return self.mailboxes.read(self.clock(now), sender, command.via, &mut self.replies);
+            }
             Ask::Other if command.reads_holders => return Some(self.show_holders()),
             Ask::Other if command.is_blind_probe => {
                 let reply = self.take(now, Waiter { owner, command, ends: None, sender });
@@ -382,7 +259,7 @@ impl Node {
             return Some(self.confirm(request));
         }
         let Ask::Queue { timeout: millis, .. } = request.command.ask else { return Some(Reply::Null) };
-        if request.command.via.is_some_and(|via| !self.has_mailbox(via.mailbox)) {
+        if request.command.via.is_some_and(|via| !self.mailboxes.contains(via.mailbox)) {
             return Some(Reply::Error("NOMAILBOX unknown"));
         }
         let waiter = Waiter { ends: (millis > 0).then(|| self.clock(now) + millis * 1_000_000), ..request };
@@ -433,6 +310,17 @@ impl Node {
     }
 }
 
-pub(super) fn nanos(duration: Duration) -> Nanos {
-    duration.as_nanos() as Nanos
+/// A grant is checked against the lease at the moment in which it is sent.
+fn letter(holders: &mut [Holder], Outcome { id, owner, reply }: Outcome, read_arrived: Nanos) -> Letter {
+    let Reply::Fence(fence) = reply else { return Letter { id, reply, lease: 0 } };
+    let Some(holder) = holders.iter_mut().find(|it| it.owner == owner && it.fence == fence) else {
+        return Letter {
+            id,
+            reply: Reply::Error("TRYAGAIN the lease ended before its grant was read"),
+            lease: 0,
+        };
+    };
+
+    holder.unshown_in = None;
+    Letter { id, reply, lease: (holder.deadline - read_arrived) / 1_000_000 }
 }

@@ -14,7 +14,8 @@ use redislock_engine::{
     Acquisition, Answer, Ask, At, Context, Moment, Step, Terms, Vote, Wait, validity, vote,
 };
 
-use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
+use super::node::Node;
+use super::protocol::{Command, Nanos, Reply, Sender, nanos};
 
 const NODES: usize = 3;
 const CLIENTS: usize = 2;

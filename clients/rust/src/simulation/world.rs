@@ -14,7 +14,8 @@ use rand::{RngExt, SeedableRng};
 use redislock_engine::{Ask, OwnerId, Report as LockReport};
 
 use super::client::{Client, Clock, Workload};
-use super::node::{Command, Nanos, Node, nanos};
+use super::node::Node;
+use super::protocol::{Command, Nanos, nanos};
 use crate::dispatcher::Dispatcher;
 use crate::report::Report;
 use crate::router::connections::{Io, Opening};

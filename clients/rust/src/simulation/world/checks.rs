@@ -7,7 +7,7 @@ use redislock_engine::Mode;
 
 use super::World;
 use crate::simulation::client::Client;
-use crate::simulation::node::Nanos;
+use crate::simulation::protocol::Nanos;
 
 /// Two holders are found again after each event, so only the first reports are kept.
 const MAX_REPORTS: usize = 3;

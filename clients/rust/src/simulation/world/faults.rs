@@ -7,7 +7,7 @@ use rand::seq::IndexedRandom;
 
 use super::network::{Connection, ConnectionId, Route};
 use super::{Event, World};
-use crate::simulation::node::{Nanos, nanos};
+use crate::simulation::protocol::{Nanos, nanos};
 
 /// Longer than any lease that a simulated client asks for, whatever the clocks do.
 const QUARANTINE: Duration = Duration::from_millis(3100);
@@ -231,7 +231,7 @@ impl World {
     }
 
     fn expire_mailboxes(&mut self, node: usize) {
-        self.nodes[node].spoil_mailboxes();
+        self.nodes[node].mailboxes.spoil();
         self.run_node_timers(node);
     }
 }

@@ -7,7 +7,7 @@ use redislock_engine::{Ask, Id, Vote};
 
 use super::{Event, World};
 use crate::router::message::RequestId;
-use crate::simulation::node::{Command, Nanos, Reply, Sender};
+use crate::simulation::protocol::{Command, Nanos, Reply, Sender};
 
 /// How soon a message is sent again during a partition.
 const RETRANSMISSION: Nanos = 100_000_000;
