@@ -12,7 +12,7 @@ use crate::format;
 pub(crate) enum Obstacle {
     Quarantine { left: Duration },
     NoMajority,
-    Stopped,
+    MayBeReplaced,
 }
 
 impl Obstacle {
@@ -21,7 +21,7 @@ impl Obstacle {
         match vote.cause()? {
             Cause::Quarantine { remaining } => Some(Self::Quarantine { left: remaining? }),
             Cause::NoMajority => Some(Self::NoMajority),
-            Cause::Stopped => Some(Self::Stopped),
+            Cause::Stopped => Some(Self::MayBeReplaced),
             _ => None,
         }
     }
@@ -38,7 +38,7 @@ impl fmt::Display for Obstacle {
             Self::NoMajority => {
                 f.write_str("it has no majority, because too few replicas answer or too many are connected")
             }
-            Self::Stopped => f.write_str(
+            Self::MayBeReplaced => f.write_str(
                 "it is a stopped primary, because a replica may have replaced it \
                  (if its replicas and Sentinels are down for good, send it LOCK.QUARANTINE END)",
             ),

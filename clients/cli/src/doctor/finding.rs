@@ -33,7 +33,7 @@ pub(super) enum Severity {
 
 impl Finding {
     /// Whether a primary with this finding grants no lock now.
-    pub(super) fn stops_locks(&self) -> bool {
+    pub(super) fn is_outage(&self) -> bool {
         const OUTAGES: [&str; 17] = [
             "module",
             "retired",

@@ -17,7 +17,7 @@ pub(super) fn examine(server: &Facts, usage: &Usage) -> Vec<Finding> {
         cluster_down(server),
         out_of_memory(server),
         too_few_replicas(server),
-        stopped(server),
+        may_be_replaced(server),
         in_quarantine(server),
         ttl_above_max(server, usage),
     ];
@@ -110,7 +110,7 @@ fn too_few_replicas(server: &Facts) -> Option<Finding> {
 }
 
 /// The command is only in the text, so that no script runs it. Only the operator knows whether a replica was promoted.
-fn stopped(server: &Facts) -> Option<Finding> {
+fn may_be_replaced(server: &Facts) -> Option<Finding> {
     if server.info("lock_stopped") != "1" {
         return None;
     }

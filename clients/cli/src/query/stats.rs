@@ -56,7 +56,7 @@ impl Stats {
             return Some(Obstacle::NoMajority);
         }
         if self.number("lock_stopped") == Some(1) {
-            return Some(Obstacle::Stopped);
+            return Some(Obstacle::MayBeReplaced);
         }
 
         let left = self.number("lock_quarantine").filter(|left| *left > 0)?;
@@ -67,7 +67,7 @@ impl Stats {
     pub(crate) fn why_not_granting(&self) -> Option<String> {
         Some(match self.obstacle()? {
             Obstacle::NoMajority => "no majority".to_owned(),
-            Obstacle::Stopped => "stopped, since it may have been replaced".to_owned(),
+            Obstacle::MayBeReplaced => "stopped, since it may have been replaced".to_owned(),
             Obstacle::Quarantine { left } => {
                 let cause = self.fields.get("lock_quarantine_cause").map_or("", String::as_str);
                 format!("quarantine {}s ({cause})", left.as_millis().div_ceil(1000))
@@ -194,7 +194,10 @@ mod tests {
         assert_eq!(Stats::parse(LATER).why_not_granting(), None);
 
         assert_eq!(Stats::parse("lock_stopped:0").obstacle(), None);
-        assert_eq!(Stats::parse("lock_stopped:1\r\nlock_quarantine:9").obstacle(), Some(Obstacle::Stopped));
+        assert_eq!(
+            Stats::parse("lock_stopped:1\r\nlock_quarantine:9").obstacle(),
+            Some(Obstacle::MayBeReplaced)
+        );
     }
 
     #[test]
