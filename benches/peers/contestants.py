@@ -29,7 +29,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
-from cores import CLIENT_CORES, on
+from cores import CLIENT_CORES, TWO_CORES, on
 from effort import SMOKE
 from servers import NODE, PACKAGES, Server, StartServer
 
@@ -76,7 +76,8 @@ class Program:
     def __init__(self, contestant: Contestant, servers: Sequence[Server], what: str, number: int = 0) -> None:
         self.name = contestant.name
         urls = ",".join(server.url for server in servers)
-        command = [*on(CLIENT_CORES), *PROGRAMS[contestant.language], what, self.name, urls, str(number)]
+        cores = TWO_CORES if contestant.language == "rust-threads" else CLIENT_CORES
+        command = [*on(cores), *PROGRAMS[contestant.language], what, self.name, urls, str(number)]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def __enter__(self) -> Self:

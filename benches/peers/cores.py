@@ -11,6 +11,8 @@ from effort import SMOKE
 CORES = sorted(os.sched_getaffinity(0))
 SERVER_CORES = CORES[:1]
 CLIENT_CORES = CORES[1:] or CORES
+# For a client with two worker threads. On a machine with only two cores, it shares one of them with the server.
+TWO_CORES = CORES[-2:]
 
 
 def on(cores: Sequence[int]) -> list[str]:
