@@ -11,7 +11,7 @@ from redislock._runtimes.threads import scheduler_of_process
 
 def test_a_pipeline_at_most_doubles_and_opens_no_connection_meanwhile() -> None:
     """Replies that arrive together look like a fast connection, even if each has waited for distant replicas."""
-    server = SimpleNamespace(runtime=scheduler_of_process(), pipeline_connections=0)
+    server = SimpleNamespace(runtime=scheduler_of_process(), _variables={})
     queue = deque(SimpleNamespace(pace=1.0) for _ in range(764))
     connect = AsyncMock()
     send = AsyncMock(return_value=0.0)

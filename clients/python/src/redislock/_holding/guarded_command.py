@@ -10,11 +10,14 @@ from .._connecting.client_library import CommandName, pool_arguments
 from .._connecting.link import Link
 from .._connecting.retries import repeat
 from .._connecting.runtime_interface import Command
+from .._connecting.server_state import PerServer
 
 # A connection that has had no reply for so many seconds may have been closed without our noticing.
 IDLE = 1.0
 # How long the PING on such a connection may take, in seconds. The rest of the call's time is for a new connection.
 PROBE = 2.0
+# When the latest guarded commands were sent, by the id of the client's connection that each one used.
+_guarded_at = PerServer(dict[int, float])
 
 
 class GuardedCommand:
@@ -133,7 +136,7 @@ class GuardedCommand:
         """Lets a dead connection fail on a PING, which can be sent again, and not on the write, which can't."""
         link = self._link
         server = link.server()
-        guarded_at = server.guarded_at
+        guarded_at = _guarded_at[server]
         used_at = guarded_at.get(id(connection), 0.0)
 
         # A pool hands out the connection that it got back last. So the usual one has carried the other lock commands.
@@ -147,8 +150,8 @@ class GuardedCommand:
                 await ping()
 
         # Other threads may be reading the map, so it is replaced and not changed.
-        recent = {other: moment for other, moment in server.guarded_at.items() if now() - moment < IDLE}
-        server.guarded_at = recent | {id(connection): now()}
+        recent = {other: moment for other, moment in _guarded_at[server].items() if now() - moment < IDLE}
+        _guarded_at[server] = recent | {id(connection): now()}
 
     async def _send_privately(self, database: int | None) -> Any:
         link = self._link

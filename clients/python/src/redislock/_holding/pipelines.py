@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from .._connecting.runtime_interface import Connection
-from .._connecting.server_state import Server
+from .._connecting.server_state import PerServer, Server
 from .lease import Lease
 
 # A new connection takes so many leases, since it may turn out to serve them one after the other.
@@ -28,6 +28,8 @@ MOST_AT_ONCE = 8
 MOST_CONNECTIONS = 256
 # Further connections stop at this lower limit, so that a later batch still gets its first one.
 MOST_WITH_FURTHER = 208
+# How many connections all batches have open together.
+_connection_count = PerServer(int)
 
 
 class Pipelines:
@@ -120,16 +122,16 @@ class Pipelines:
 
     def _reserve(self, limit: float) -> bool:
         with self._server.runtime.native_mutex:
-            if self._server.pipeline_connections >= limit:
+            if _connection_count[self._server] >= limit:
                 return False
 
-            self._server.pipeline_connections += 1
+            _connection_count[self._server] += 1
             self._open += 1
             return True
 
     def _give_back(self) -> None:
         with self._server.runtime.native_mutex:
-            self._server.pipeline_connections -= 1
+            _connection_count[self._server] -= 1
             self._open -= 1
 
         if not self._open:

@@ -16,11 +16,12 @@ from typing import Any
 from .._clock import now
 from .._connecting.client_library import OLDEST
 from .._connecting.client_settings import all_settings_of
-from .._connecting.server_state import Server
+from .._connecting.server_state import PerServer, Server
 from .._holding.background_schedule import LinkWithScheduler
 
 # While locks are renewed, a copy is replaced after so many seconds.
 REFRESH = 60.0
+_next_copy_at = PerServer(float)
 
 Credentials = tuple[str, ...]
 
@@ -63,7 +64,9 @@ class LinkWithLogins(LinkWithScheduler):
         return options
 
     async def copy_logins(self, server: Server, wait: float = 0.0) -> None:
-        server.logins_due = now() + REFRESH
+        if now() < _next_copy_at[server]:
+            return
+        _next_copy_at[server] = now() + REFRESH
 
         providers = [settings.get("credential_provider") for settings in all_settings_of(self.client)]
         wanted = {id(it): it for it in providers if it is not None and not self.may_stand_in_call(it)}
