@@ -43,13 +43,8 @@ async def holding_with_a_late_renewal(s: Stage, cause: str, trouble: str) -> tup
     return lock, late
 
 
-@rule(3, *(f"{cause} {trouble}" for cause in CAUSES for trouble in ("cut", "silent")))
-async def a_late_short_renewal_ends_no_lease_that_the_holder_relies_on(s: Stage, cause: str, trouble: str) -> None:
-    if trouble == "silent":
-        await s.connect("retry_for=25000")
-
-    lock, late = await holding_with_a_late_renewal(s, cause, trouble)
-    await s.order("renew", lock, LONG).answers("ok")
+async def relies_on_no_more_than_the_late_renewal(s: Stage, lock: Order, late: Link) -> None:
+    """Delivers the late renewal to a lease that was renewed for LONG."""
     await s.order("check", lock).answers("ok")
     assert await s.ask("PTTL") > 2 * SHORT, "the client has not asked for the longer ttl"
 
@@ -65,6 +60,48 @@ async def a_late_short_renewal_ends_no_lease_that_the_holder_relies_on(s: Stage,
 
     await s.rival_takes()
     await s.order("check", lock).answers("lost")
+
+
+@rule(3, *(f"{cause} {trouble}" for cause in CAUSES for trouble in ("cut", "silent")))
+async def a_late_short_renewal_ends_no_lease_that_the_holder_relies_on(s: Stage, cause: str, trouble: str) -> None:
+    if trouble == "silent":
+        await s.connect("retry_for=25000")
+
+    lock, late = await holding_with_a_late_renewal(s, cause, trouble)
+    await s.order("renew", lock, LONG).answers("ok")
+    await relies_on_no_more_than_the_late_renewal(s, lock, late)
+
+
+@rule(3, "last", "followed")
+async def the_shorter_of_two_unanswered_renewals_counts(s: Stage, position: str) -> None:
+    await s.connect("retry_for=25000")
+    lock, late = await holding_with_a_late_renewal(s, "by-hand", "cut")
+
+    # The first copy of the long renewal gets no reply either.
+    s.network.resets["RENEW"] = 1
+    await s.order("renew", lock, LONG).answers("ok")
+    if position == "followed":
+        await s.order("renew", lock, LONG).answers("ok")
+
+    await relies_on_no_more_than_the_late_renewal(s, lock, late)
+
+
+@rule(6, "away", "NOREPLICAS")
+async def the_release_of_an_extended_lease_outlasts_its_first_ttl(s: Stage, trouble: str) -> None:
+    s.needs("background")
+    lock = await s.holding("resizable", ttl=10_000)
+    await s.order("renew", lock, LONG).answers("ok")
+
+    if trouble == "away":
+        s.network.go_away()
+    else:
+        s.network.errors["RELEASE"] = [trouble] * 10_000
+    await s.order("release", lock).answers("ok", "error")
+    await sleep(12)
+
+    s.network.errors.clear()
+    s.network.resume()
+    await s.is_free()
 
 
 @rule(6, "generated-owner error", "same-owner error", "same-owner reset")

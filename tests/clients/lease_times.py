@@ -58,6 +58,7 @@ async def a_shorter_ttl_counts_although_its_reply_is_lost(s: Stage) -> None:
 
     await s.rival_takes()
     await s.order("check", lock).answers("lost")
+    await renewal.answers("error", "lost")
 
 
 @rule(3)

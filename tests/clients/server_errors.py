@@ -1,5 +1,6 @@
 """Errors of the server that a client must explain, or must recognize in more than one wording."""
 
+import itertools
 from asyncio import sleep
 
 from registry import rule
@@ -8,6 +9,7 @@ from stage import LONG, Stage
 from kit.aio import ask
 from kit.resp import ServerError
 
+DEFAULT_MAX_TTL = 86_400_000
 TOO_MANY_CLIENTS = {
     "single": "ERR max number of clients reached",
     "cluster": "ERR max number of clients + cluster connections reached",
@@ -50,6 +52,22 @@ async def a_request_outlasts_too_many_clients(s: Stage, server: str) -> None:
     assert not refusals
 
 
+@rule(5)
+async def a_ttl_above_the_limit_of_the_server_names_the_setting(s: Stage) -> None:
+    too_long = 2 * DEFAULT_MAX_TTL
+    kinds = ["", "session", "renew", "renew session"] if s.supported("background") else ["", "session"]
+
+    for kind, wait in itertools.product(kinds, [0, LONG]):
+        answer = await s.order("acquire", s.port, s.key, too_long, wait, *kind.split()).answers("error")
+        assert "max-ttl" in answer, answer
+        await s.is_free()
+
+    lock = await s.holding("resizable", ttl=DEFAULT_MAX_TTL)
+    answer = await s.order("renew", lock, too_long).answers("error")
+    assert "max-ttl" in answer, answer
+    await s.holds_and_releases(lock)
+
+
 async def error_of(server: int, *command: object) -> str:
     """The module's own words for an error, as an expression in Lua."""
     try:
@@ -61,7 +79,7 @@ async def error_of(server: int, *command: object) -> str:
 
 
 def assert_asks_for_no_command(answer: str) -> None:
-    for advice in ("LOCK.NEXT NEW", "with RECLAIM"):
+    for advice in ("LOCK.NEXT NEW", "RECLAIM"):
         assert advice not in answer, f"the error asks for a command that the library sends itself: {answer}"
 
 

@@ -24,6 +24,7 @@ import outages
 import outcomes
 import permissions
 import reclaims
+import replicas
 import resharding
 import scenarios
 import server_errors
@@ -52,6 +53,7 @@ TOPICS = [
     outcomes,
     permissions,
     reclaims,
+    replicas,
     resharding,
     scenarios,
     server_errors,

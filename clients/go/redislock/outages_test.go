@@ -136,18 +136,6 @@ func TestARequestThatWasNeverSentIsNotReleased(t *testing.T) {
 	equal(t, releases.Load(), 1)
 }
 
-func TestATTLAboveTheLimitNamesTheSetting(t *testing.T) {
-	s, locker := setUp(t)
-
-	for _, opt := range []*redislock.Options{nil, waiting, {Wait: time.Hour, Session: true}} {
-		_, err := locker.Obtain(background, "k", 48*time.Hour, opt)
-		isNoRefusal(t, err, "max-ttl")
-		s.awaitFree(t, "k")
-	}
-
-	says(t, obtain(t, locker, "k", nil).Refresh(background, 48*time.Hour, nil), "max-ttl")
-}
-
 // keeper is a socket that keeps the first renewal for later, and breaks.
 type keeper struct {
 	net.Conn

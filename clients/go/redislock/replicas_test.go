@@ -1,6 +1,6 @@
 package redislock_test
 
-// Bursts and quarantines on a server with the setting replicas.
+// Servers with the setting replicas, and what the package does to share their confirmations.
 
 import (
 	"context"
@@ -47,94 +47,20 @@ func (s *server) counting(t *testing.T, counts func(command string) bool) (*redi
 	return client, &count
 }
 
-// burst takes so many free keys at once.
-func burst(t *testing.T, locker *redislock.Client, prefix string, size int, opt *redislock.Options) {
-	t.Helper()
+func TestABurstNeedsNoMailboxWithoutTheSetting(t *testing.T) {
+	const size = 200
+
+	s, locker := setUp(t)
 	outcomes := make(chan error, size)
 
 	for i := range size {
-		go func() {
-			_, err := locker.Obtain(background, fmt.Sprint(prefix, i), time.Hour, opt)
-			outcomes <- err
-		}()
+		go func() { outcomes <- errorOf(locker.Obtain(background, fmt.Sprint(i), time.Hour, nil)) }()
 	}
-
 	for range size {
 		ok(t, receive(t, outcomes))
 	}
-}
 
-func TestALoneRequestNeedsNoMailbox(t *testing.T) {
-	t.Parallel()
-	primary, _ := startGroup(t)
-
-	obtain(t, redislock.New(primary.Client), "lone", waiting)
-	equal(t, primary.privateConnections(), 0)
-}
-
-func TestABurstNeedsNoMailboxWithoutTheSettingAndNoRightForOne(t *testing.T) {
-	s, locker := setUp(t)
-	burst(t, locker, "k", 200, nil)
 	equal(t, s.calls("lock.next"), 0)
-
-	primary, _ := startGroup(t)
-	ok(t, primary.Do(background, "ACL", "SETUSER", "default", "-lock.next").Err())
-
-	locker, log := logged(primary)
-	burst(t, locker, "k", 200, nil)
-
-	// Each attempt to open a mailbox costs a connection, so further bursts make none.
-	denials := primary.info("Errorstats", "errorstat_NOPERM")
-	burst(t, locker, "later", 200, waiting)
-	equal(t, primary.info("Errorstats", "errorstat_NOPERM"), denials)
-
-	ok(t, locker.Close())
-	equal(t, log.count("+lock.next"), 0)
-}
-
-func TestOnlyLeasesThatAreKnownToRunAreReclaimed(t *testing.T) {
-	t.Parallel()
-	primary, replica := startGroup(t)
-	client, reclaims := primary.counting(t, func(command string) bool { return strings.Contains(command, "RECLAIM") })
-	locker := redislock.New(client)
-
-	one := obtain(t, locker, "one", waiting)
-	two, err := locker.ObtainMulti(background, []string{"a", "b"}, time.Hour, waiting)
-	ok(t, err)
-	session := obtain(t, locker, "session", &redislock.Options{Wait: time.Hour, Session: true})
-	taken, err := locker.TakeOver(background, "taken", obtain(t, locker, "taken", waiting).Token(), time.Hour, nil)
-	ok(t, err)
-
-	// A primary that has lost its only replica may have lost grants.
-	ok(t, replica.process.Kill())
-	startReplica(t, primary)
-	until(t, func() bool {
-		return strings.HasPrefix(fmt.Sprint(primary.Do(background, "LOCK.RENEW", "free", "x", 1).Err()), "QUARANTINE")
-	})
-
-	refusals := make(chan error)
-	for _, lock := range []*redislock.Lock{session, taken} {
-		go func() { refusals <- lock.Refresh(background, time.Hour, nil) }()
-	}
-	for range 2 {
-		refusal := receive(t, refusals)
-		says(t, refusal, "QUARANTINE")
-
-		if strings.Contains(refusal.Error(), "RECLAIM") || !redislock.IsTransient(refusal) {
-			t.Errorf("got %q, want a transient error without the advice to reclaim", refusal)
-		}
-	}
-	equal(t, reclaims.Load(), 0)
-
-	for _, lock := range []*redislock.Lock{one, two} {
-		ok(t, lock.Refresh(background, 10*time.Minute, nil))
-
-		// The module has a clock of its own, so a quick PTTL may be a millisecond above the ttl.
-		equal(t, primary.PTTL(background, lock.Key()).Val().Round(time.Minute), 10*time.Minute)
-	}
-	for _, lock := range []*redislock.Lock{one, two, session, taken} {
-		ok(t, lock.Release(background))
-	}
 }
 
 // serverError is an error reply that a hook puts in place of the real one.

@@ -110,12 +110,6 @@ describe("reports", () => {
   before(async () => void (server = await start()));
   after(() => server.stop());
 
-  test("a ttl above the server's limit names the setting", async () => {
-    for (const session of [false, true]) {
-      await assert.rejects(new Locks(server.admin).acquire("long", { ttl: 2 * 86_400_000, session }), /max-ttl/);
-    }
-  });
-
   test("each grant, refusal, release and loss is one event", async () => {
     const events: LockEvent[] = [];
     const logger = recorder();

@@ -5,15 +5,15 @@ import type { Redis } from "ioredis";
 import { LockLostError, LockNotGrantedError, Locks, LockUnavailableError } from "redislock-client";
 import Redlock from "redislock-client/redlock";
 import { startGroup } from "./groups.js";
-import { all, ioredis, type Library } from "./libraries.js";
+import { ioredis } from "./libraries.js";
 import { Relay } from "./relay.js";
 import { eventually, type Server, start } from "./servers.js";
 
 const logger = { warn() {} };
 
-async function connect(t: TestContext, library: Library, server: Server) {
+async function connect(t: TestContext, server: Server) {
   const relay = await Relay.to(server.port);
-  const { client, close } = await library.open(relay.port);
+  const { client, close } = await ioredis.open(relay.port);
   t.after(close);
   return { relay, client, locks: new Locks(client, { logger, ttl: 600_000 }) };
 }
@@ -26,7 +26,7 @@ const plainRequests = ({ requests }: Relay): number => count(requests, /lock\.re
 
 test("a lone request needs no mailbox, and a try that uses one can be refused", async (t) => {
   const { primary } = await startGroup(t, 50);
-  const { relay, locks } = await connect(t, ioredis, primary);
+  const { relay, locks } = await connect(t, primary);
   await locks.acquire("lone", { wait: 60_000 });
   assert.equal(relay.sockets.length, 1);
 
@@ -35,30 +35,23 @@ test("a lone request needs no mailbox, and a try that uses one can be refused", 
   await assert.rejects(locks.acquire("lone", { wait: 0 }), LockNotGrantedError);
 });
 
-test("a burst needs no mailbox without the setting, and does without one if the right is missing", async (t) => {
-  const plain = await start();
-  t.after(() => plain.stop());
-  const { primary } = await startGroup(t);
-  await primary.admin.call("ACL", "SETUSER", "default", "-lock.next");
+test("a burst needs no mailbox without the setting", async (t) => {
+  const server = await start();
+  t.after(() => server.stop());
+  const { relay, client } = await connect(t, server);
+  const warnings: string[] = [];
+  const locks = new Locks(client, { logger: { warn: (line) => warnings.push(line) } });
 
-  for (const server of [plain, primary]) {
-    const { relay, client } = await connect(t, ioredis, server);
-    const warnings: string[] = [];
-    const locks = new Locks(client, { wait: 0, logger: { warn: (line) => warnings.push(line) } });
-
-    await Promise.all(keys(100, "free").map((key) => locks.acquire(key)));
-    assert.deepEqual([relay.requests.includes("LOCK.NEXT"), warnings], [server === primary, []]);
-
-    // Each attempt to open a mailbox costs a connection, so further bursts make none.
-    relay.requests = "";
-    await Promise.all(keys(100, "later").map((key) => locks.acquire(key, { wait: 60_000 })));
-    assert.doesNotMatch(relay.requests, /LOCK\.NEXT/);
+  for (const wait of [0, 60_000]) {
+    await Promise.all(keys(100, `wait ${wait}`).map((key) => locks.acquire(key, { wait })));
   }
+  assert.doesNotMatch(relay.requests, /LOCK\.NEXT/);
+  assert.deepEqual(warnings, []);
 });
 
 test("a burst of sessions is not granted faster than it can be bound", async (t) => {
   const { primary } = await startGroup(t, 50);
-  const { relay, locks } = await connect(t, ioredis, primary);
+  const { relay, locks } = await connect(t, primary);
 
   await Promise.all(keys(20, "session").map((key) => locks.acquire(key, { session: true, wait: 60_000 })));
   assert.ok(plainRequests(relay) >= 20);
@@ -92,7 +85,7 @@ describe("with a distant replica", { concurrency: true }, () => {
   for (const [name, prepare] of Object.entries(crowds)) {
     test(`a GET and an urgent renewal get ahead of renewals ${name}`, async (t) => {
       const { primary, link } = await startGroup(t);
-      const { relay, client, locks } = await connect(t, ioredis, primary);
+      const { relay, client, locks } = await connect(t, primary);
 
       // With an open mailbox, no reply shows that the server has the setting.
       const urgent = await locks.acquire("urgent", { ttl: 15_000, renew: false });
@@ -114,7 +107,7 @@ describe("with a distant replica", { concurrency: true }, () => {
   test("but renewals at a distant server without the setting travel together", async (t) => {
     const server = await start();
     t.after(() => server.stop());
-    const { relay, locks } = await connect(t, ioredis, server);
+    const { relay, locks } = await connect(t, server);
     const held = await Promise.all(keys(300, "held").map((key) => locks.acquire(key)));
 
     let answered = 0;
@@ -128,44 +121,21 @@ describe("with a distant replica", { concurrency: true }, () => {
 });
 
 describe("in a quarantine", { concurrency: true }, () => {
-  for (const library of all) {
-    test(`${library.name} reclaims the leases that it knows to be its own, and no others`, async (t) => {
-      const { primary, quarantine } = await startGroup(t);
-      const { relay, client, locks } = await connect(t, library, primary);
-      const redlock = new Redlock([client], { retryCount: 50, logger });
-
-      const one = await locks.acquire("one");
-      const two = await locks.acquireAll(["a", "b"]);
-      const fixed = await redlock.acquire(["fixed"], 300_000);
-      const session = await locks.acquire("session", { session: true });
-      const taken = await locks.takeOver("taken", await (await locks.acquire("taken")).handOver());
-      await quarantine();
-
-      await Promise.all([one.renew(), two.renew(), fixed.extend(600_000)]);
-      assert.ok((await primary.admin.pttl("fixed")) > 300_000);
-
-      relay.requests = "";
-      await Promise.all([
-        assert.rejects(session.renew(), /QUARANTINE .* can't confirm a lease$/),
-        // The server's error advises a reclaim, which would be wrong here.
-        assert.rejects(taken.renew(), /QUARANTINE .* can't confirm a lease$/),
-        assert.rejects(locks.acquire("free", { wait: 0 }), LockUnavailableError),
-      ]);
-      assert.doesNotMatch(relay.requests, /RECLAIM/);
-      await Promise.all([one, two, session, taken].map((lock) => lock.release()));
-    });
-  }
-});
-
-describe("a reclaim", { concurrency: true }, () => {
   async function setUp(t: TestContext) {
     const server = await start();
     t.after(() => server.stop());
-    return { server, ...(await connect(t, ioredis, server)) };
+    return { server, ...(await connect(t, server)) };
   }
   const QUARANTINE = "-QUARANTINE this server may have lost grants\r\n";
 
-  test("is not sent after the release, or when a shorter renewal may have ended the lease", async (t) => {
+  test("a try fails with LockUnavailableError", async (t) => {
+    const { relay, locks } = await setUp(t);
+    relay.answer = (request) => (request.includes("lock.reenter") ? QUARANTINE : undefined);
+
+    await assert.rejects(locks.acquire("free", { wait: 0 }), LockUnavailableError);
+  });
+
+  test("no reclaim is sent after the release, or when a shorter renewal may have ended the lease", async (t) => {
     const { relay, client, locks } = await setUp(t);
     const redlock = new Redlock([client], { retryCount: 0, logger });
     const lock = await locks.acquire("released");

@@ -7,7 +7,7 @@ import { Locks } from "redislock-client";
 import Redlock, { Lock } from "redislock-client/redlock";
 import { all, quiet } from "./libraries.js";
 import { Relay } from "./relay.js";
-import { eventually, hasGuard, type Server, start } from "./servers.js";
+import { hasGuard, type Server, start } from "./servers.js";
 
 describe("a try, a renewal, a query and a release", { concurrency: true }, () => {
   let server: Server;
@@ -15,13 +15,12 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
   after(() => server.stop());
 
   for (const library of all) {
-    test(`of ${library.name} outlast transient errors and a lost reply`, async (t) => {
+    test(`of node-redlock on ${library.name} outlast transient errors`, async (t) => {
       const relay = await Relay.to(server.port);
       const { client, close } = await library.open(relay.port);
       t.after(close);
-      const locks = new Locks(client, { wait: 0, renew: false, ttl: 600_000 });
       const redlock = new Redlock([client], { retryCount: 0 });
-      await locks.holders(t.name);
+      await new Locks(client).holders(t.name);
 
       async function despiteErrors<T>(call: () => Promise<T>): Promise<T> {
         const codes = ["LOADING", "READONLY"];
@@ -32,60 +31,33 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
         return result;
       }
 
-      const lock = await despiteErrors(() => locks.acquire(t.name));
-      await despiteErrors(() => lock.renew());
-      assert.equal((await despiteErrors(() => locks.holders(t.name)))[0]!.fence, lock.fence);
-      await despiteErrors(() => lock.release());
-
       const fixed = await despiteErrors(() => redlock.acquire([t.name], 600_000));
       await (await despiteErrors(() => fixed.extend(600_000))).release();
-
-      relay.cutAfter = "lock.reenter";
-      await locks.using(t.name, {}, () => assert.equal(relay.cutAfter, undefined));
       assert.equal(await server.info(t.name), null);
     });
   }
 
-  test("the release of an extended lock outlasts its first duration", async (t) => {
+  test("a rebuilt lock expires no later than an extension that arrives late", async (t) => {
     const relay = await Relay.to(server.port);
     const client = quiet(new Redis(relay.port, "127.0.0.1"));
     t.after(() => client.disconnect());
 
-    // The first duration must outlast a stall before the extension.
-    const duration = 4000;
-    const lock = await (await new Redlock([client]).acquire([t.name], duration)).extend(600_000);
+    const redlock = new Redlock([client]);
+    const { value, expiration } = await redlock.acquire([t.name], 60_000);
+    let lock = new Lock(redlock, [t.name], value, [], expiration);
 
-    const end = performance.now() + duration + 1500;
-    relay.answer = (request) =>
-      /lock\.release/i.test(request) && performance.now() < end ? "-NOREPLICAS not now\r\n" : undefined;
+    lock = await lock.extend(600_000);
+    assert.ok(lock.expiration > Date.now() + 60_000);
 
-    await lock.release();
-    await eventually(async () => (await server.info(t.name)) === null);
+    relay.cutAfter = "LOCK.RENEW";
+    lock = await lock.extend(60_000);
+    lock = await lock.extend(600_000);
+
+    // For all that the client knows, the unanswered copy arrives now.
+    await server.admin.call("LOCK.RENEW", t.name, lock.value, 60_000);
+    const left = await server.admin.pttl(t.name);
+    assert.ok(lock.expiration <= Date.now() + left);
   });
-
-  for (const origin of ["granted", "rebuilt"]) {
-    test(`a ${origin} lock expires no later than an extension that arrives late`, async (t) => {
-      const relay = await Relay.to(server.port);
-      const client = quiet(new Redis(relay.port, "127.0.0.1"));
-      t.after(() => client.disconnect());
-
-      const redlock = new Redlock([client]);
-      let lock = await redlock.acquire([t.name], 60_000);
-      if (origin === "rebuilt") lock = new Lock(redlock, [t.name], lock.value, [], lock.expiration);
-
-      lock = await lock.extend(600_000);
-      assert.ok(lock.expiration > Date.now() + 60_000);
-
-      relay.cutAfter = "LOCK.RENEW";
-      lock = await lock.extend(60_000);
-      lock = await lock.extend(600_000);
-
-      // For all that the client knows, the unanswered copy arrives now.
-      await server.admin.call("LOCK.RENEW", t.name, lock.value, 60_000);
-      const left = await server.admin.pttl(t.name);
-      assert.ok(lock.expiration <= Date.now() + left);
-    });
-  }
 
   for (const library of all) {
     test(`a guarded write of ${library.name} first checks an idle connection`, async (t) => {
@@ -110,24 +82,4 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
       await lock.release();
     });
   }
-
-  test("a guarded write waits for its connection, and runs once", async (t) => {
-    const relay = await Relay.to(server.port);
-    const client = quiet(new Redis(relay.port, "127.0.0.1"));
-    t.after(() => client.disconnect());
-    const lock = await new Locks(client).acquire("guarded");
-
-    // The first private connection is closed at once.
-    const { duplicate } = client;
-    let attempts = 0;
-    client.duplicate = ((options: object) => {
-      relay.isDown = attempts++ === 0;
-      return duplicate.call(client, options);
-    }) as never;
-
-    const write = lock.guarded("INCR", "guarded:count");
-    if (hasGuard) assert.equal(await write, 1);
-    else await assert.rejects(write, /LOCK.GUARD needs/);
-    assert.equal(attempts, 2);
-  });
 });

@@ -52,17 +52,6 @@ def assert_a_long_renewal_counts_as_short(front: Front, proxy: Proxy, lock: Any)
 
 
 @one_of_each
-def test_the_shorter_of_two_unanswered_renewals_counts(front: Front, proxy: Proxy) -> None:
-    lock = held_lock(front, proxy)
-
-    proxy.lose_reply_to = b"LOCK.RENEW"
-    try_to_renew(front, lock, SHORT)
-
-    proxy.lose_reply_to = b"LOCK.RENEW"
-    assert_a_long_renewal_counts_as_short(front, proxy, lock)
-
-
-@one_of_each
 def test_a_shorter_renewal_counts_while_it_is_in_flight(front: Front, proxy: Proxy) -> None:
     lock = held_lock(front, proxy)
     start_short_renewal(front, proxy, lock)

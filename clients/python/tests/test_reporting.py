@@ -161,13 +161,6 @@ def test_only_a_renewed_lock_that_is_dropped_while_held_is_logged(front, one_ser
     assert "'expiring'" not in caplog.text
 
 
-@pytest.mark.parametrize("options", [{"timeout": 172_800}, {"ttl": 172_800, "session": True}], ids=str)
-def test_a_lease_above_the_limit_names_the_setting(front, one_server, options):
-    with pytest.raises(front.errors.ResponseError, match="max-ttl"):
-        front.do(front.lock(one_server.port, **options).acquire())
-    front.until(lambda: one_server.admin.dbsize() == 0)
-
-
 @pytest.mark.parametrize("name", ["stock", ["free", "stock"]], ids=str)
 @pytest.mark.parametrize("blocking", [True, False])
 def test_a_request_for_a_key_with_data_names_the_key(front, one_server, name, blocking):

@@ -110,7 +110,10 @@ fn url(port: &str, options: &[&str]) -> String {
 /// A locker connects at its first request.
 async fn connect(id: String, request: LockRequest) {
     match async { request.acquire().await?.release().await }.await {
-        Ok(()) => println!("{id} ok with=blocking-wait,retry_for,forever,db,owner,resizable,takeover,login"),
+        Ok(()) => {
+            let features = "blocking-wait,retry_for,forever,db,owner,resizable,takeover,login";
+            println!("{id} ok with={features} without=trimmed-errors");
+        }
         failure => answer(&id, failure),
     }
 }

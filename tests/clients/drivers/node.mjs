@@ -139,9 +139,11 @@ const verbs = {
   },
 
   async acquire(id, port, key, ttl, wait, ...options) {
+    const also = named("also", options);
     if (options.includes("resizable")) {
+      const keys = also ? [key, also] : [key];
       const settings = { retryCount: 1, retryDelay: Number(wait) };
-      return keepResizable(id, port, await redlockOf(programs[port]).acquire([key], Number(ttl), settings));
+      return keepResizable(id, port, await redlockOf(programs[port]).acquire(keys, Number(ttl), settings));
     }
 
     cancellers[id] = new AbortController();
@@ -158,7 +160,6 @@ const verbs = {
     };
 
     const { locker } = programs[port];
-    const also = named("also", options);
     const lock = await (also ? locker.acquireAll([key, also], terms) : locker.acquire(key, terms));
     return keep(id, lock);
   },

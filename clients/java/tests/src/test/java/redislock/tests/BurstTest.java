@@ -53,14 +53,6 @@ class BurstTest extends Fixture {
     }
 
     @Test
-    void aLoneTryOpensNoMailbox() throws Exception {
-        for (int i = 0; i < 10; i++) {
-            far.acquire("k", Duration.ZERO).close();
-        }
-        assertEquals(0, proxy.countRequests("LOCK.NEXT"));
-    }
-
-    @Test
     void aBurstOfSessionLocksIsGranted() throws Exception {
         burst(100, far.options().session(true)).forEach(Lease::close);
         assertEquals(0, proxy.countRequests("VIA"));

@@ -4,14 +4,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static redislock.tests.Support.start;
-import static redislock.tests.Support.until;
 
 import java.time.Duration;
 import java.util.ConcurrentModificationException;
 import java.util.concurrent.locks.Lock;
 import org.junit.jupiter.api.Test;
-import redislock.Lease;
 import redislock.LockException;
 import redislock.LockLostException;
 import redislock.ServerLock;
@@ -21,21 +18,6 @@ import redislock.spring.ServerLockRegistry;
 class LostLeaseTest extends Fixture {
     LostLeaseTest() {
         super(Library.LETTUCE);
-    }
-
-    /** The first copy of the renewal gets no reply, and the second one succeeds. */
-    private static void renewAtTheSecondAttempt(Proxy proxy, Lease lease, Duration ttl) throws Exception {
-        long sentBefore = proxy.countRequests("LOCK.RENEW");
-        proxy.silencePresentConnections();
-
-        var renewal = start(() -> {
-            lease.renew(ttl, Duration.ofMinutes(1));
-            return null;
-        });
-        until(() -> proxy.countRequests("LOCK.RENEW") > sentBefore);
-
-        proxy.reset();
-        renewal.result().get();
     }
 
     @Test
@@ -52,18 +34,6 @@ class LostLeaseTest extends Fixture {
 
         // The proxy lets further bindings through, so a second copy would have succeeded.
         worker.takeOver("other", locks.acquire("other").handOver(), session).close();
-    }
-
-    @Test
-    void theShorterOfTwoUnansweredRenewalsCounts() throws Exception {
-        var proxy = keep(new Proxy(server));
-        Lease lease = connect(proxy.url()).acquire("k", locks.options().renew(false));
-
-        renewAtTheSecondAttempt(proxy, lease, Duration.ofMinutes(10));
-        renewAtTheSecondAttempt(proxy, lease, Duration.ofHours(1));
-
-        assertTrue(lease.remaining().toMinutes() < 10);
-        lease.close();
     }
 
     @Test

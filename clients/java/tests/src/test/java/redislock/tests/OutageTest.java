@@ -13,7 +13,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
 import redislock.Lease;
-import redislock.LockException;
 import redislock.LockLostException;
 
 /** What a program sees of a server that grants nothing. */
@@ -81,12 +80,5 @@ class OutageTest extends Fixture {
         log.await(key + " was lost at");
         assertEquals(0, log.count("could not renew " + key));
         assertSays(LockLostException.class, "this Locks object is closed", lease::check);
-    }
-
-    @Test
-    void aTtlAboveTheServersLimitNamesTheSetting() throws Exception {
-        var twoDays = locks.options().ttl(Duration.ofDays(2));
-        assertSays(LockException.class, "max-ttl", () -> locks.acquire("k", twoDays));
-        locks.acquire("k", twoDays.ttl(Duration.ofDays(1))).close();
     }
 }

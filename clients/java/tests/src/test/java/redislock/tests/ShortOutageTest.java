@@ -12,7 +12,6 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.concurrent.Callable;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
@@ -90,21 +89,6 @@ class ShortOutageTest extends Fixture {
     }
 
     @Test
-    void theReleaseOfAnExtendedLeaseOutlastsItsFirstTtl() throws Exception {
-        // The first ttl must outlast a stall before the renewal.
-        Duration ttl = Duration.ofSeconds(4);
-        Lease lease = far.acquire("k", far.options().ttl(ttl));
-        lease.renew(Duration.ofHours(1));
-
-        proxy.duringAnOutage(() -> {
-            lease.closeAsync();
-            Thread.sleep(ttl.plusSeconds(1).toMillis());
-            return null;
-        });
-        until(() -> !server.has("k"));
-    }
-
-    @Test
     void theUsualUnlockOfRedissonReleases() throws Exception {
         var thread = Executors.newSingleThreadExecutor();
         keep(thread::shutdownNow);
@@ -131,37 +115,17 @@ class ShortOutageTest extends Fixture {
     }
 
     @Test
-    void aGuardedWriteThatWasNeverWrittenIsSentOnce() throws Exception {
-        // Guarded writes have a connection of their own. This is the first, so it finds none that is just ending.
-        Lease lease = far.acquire("k");
-        Callable<Object> write = () -> lease.guarded("INCR", "count");
-
-        if (server.says("INFO server", "redis_version:6.")) {
-            assertSays(ExecutionException.class, "needs Redis 7.0", () -> inAnOutage(write));
-        } else {
-            assertEquals(1L, inAnOutage(write));
-        }
-        assertEquals(1, proxy.countRequests("LOCK.GUARD"));
-    }
-
-    @Test
-    void aGuardedWriteSurvivesAConnectionThatDiedWhileIdle() throws Exception {
+    void theProbeOfAnIdleConnectionNeedsNoPermission() throws Exception {
         Lease lease = far.acquire("k");
         if (server.says("INFO server", "redis_version:6.")) {
             assertSays(LockException.class, "needs Redis 7.0", () -> lease.guarded("INCR", "count"));
             return;
         }
 
-        // The probe needs a reply, but no permission.
         assertEquals(1L, lease.guarded("INCR", "count"));
         server.call("ACL SETUSER default -ping");
         Thread.sleep(1100);
         assertEquals(2L, lease.guarded("INCR", "count"));
-
-        server.call("ACL SETUSER default +ping");
-        proxy.silencePresentConnections();
-        Thread.sleep(1100);
-        assertEquals(3L, lease.guarded("INCR", "count"));
-        assertEquals(3, proxy.countRequests("LOCK.GUARD"));
+        assertEquals(2, proxy.countRequests("LOCK.GUARD"));
     }
 }
