@@ -71,13 +71,15 @@ fn the_reserve_follows_a_file_that_grows_or_is_cut_and_returns_after_a_full_disk
         until_entries(&server, 3_000);
         until_reserved(&server);
 
+        // While the file is being cut, it can show its new length with its old blocks. A later entry shows that this is over.
         server.connect().run("FLUSHALL").assert_ok();
-        until_entries(&server, 0);
+        acquire_many(&server, "first", 1);
+        until_entries(&server, 1);
         until_reserved(&server);
 
         server.set_disk_fault(DiskFault::Full, true);
         acquire_many(&server, "job", 3_000);
-        until_entries(&server, 3_000);
+        until_entries(&server, 3_001);
 
         server.set_disk_fault(DiskFault::Full, false);
         until_reserved(&server);
