@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Fills in the tables of docs/benchmarks.md and draws its chart, from the benchmarks.json that `make bench` writes.
+"""Fills in the tables of docs/benchmarks.md and the table of events in docs/guarantees.md, and draws the chart.
 
-With a folder as its argument, it reads the figures there, and writes a copy of the page there. With --check it only
-says whether the files are up to date.
+The figures are in the benchmarks.json that `make bench` writes. With a folder as its argument, the script reads the
+figures there, and writes copies of the pages there. With --check it only says whether the files are up to date.
 """
 
 import json
@@ -16,9 +16,10 @@ from benchmark_page.formats import table
 from benchmark_page.results import NotMeasuredError, Results
 
 ROOT = Path(__file__).resolve().parent.parent
-# In the page, a comment with the table's name stands directly above each table.
+# In a page, a comment with the table's name stands directly above each table.
 MARKED_TABLE = re.compile(r"^<!-- (?P<name>\w+) -->\n(?:\|.*\n)*", re.MULTILINE)
-TABLES: dict[str, Callable[[Results], str]] = {
+Tables = dict[str, Callable[[Results], str]]
+TABLES: Tables = {
     "server": server.locks,
     "requests": server.requests,
     "growth": server.growth,
@@ -28,7 +29,6 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "libraries": libraries.by_language,
     "special_cases": libraries.special_cases,
     "overlaps": faults.overlaps,
-    "pauses": faults.pauses,
     "price": faults.price,
     "shared_connection": faults.shared_connection,
     "other_applications_with_replicas": replicas.other_applications,
@@ -37,32 +37,33 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "other_servers": libraries.other_servers,
     "machines": machines.runs,
 }
+PAGES: dict[str, Tables] = {"benchmarks.md": TABLES, "guarantees.md": {"events": faults.events}}
 
 
-def marked_table(name: str, results: Results) -> str:
+def marked_table(name: str, tables: Tables, results: Results) -> str:
     try:
-        rows = TABLES[name](results)
+        rows = tables[name](results)
     except NotMeasuredError as missing:
         rows = table(["not measured"], [[f"`{missing}`"]])
 
     return f"<!-- {name} -->\n{rows}\n"
 
 
-def page(results: Results) -> str:
-    text = (ROOT / "docs/benchmarks.md").read_text()
+def page(name: str, tables: Tables, results: Results) -> str:
+    text = (ROOT / "docs" / name).read_text()
 
     # A table that has lost its comment would keep its old figures unnoticed.
-    if unmatched := set(MARKED_TABLE.findall(text)) ^ set(TABLES):
-        sys.exit(f"the comments of docs/benchmarks.md and TABLES differ in: {', '.join(sorted(unmatched))}")
+    if unmatched := set(MARKED_TABLE.findall(text)) ^ set(tables):
+        sys.exit(f"the comments of docs/{name} and its tables differ in: {', '.join(sorted(unmatched))}")
 
-    return MARKED_TABLE.sub(lambda found: marked_table(found["name"], results), text)
+    return MARKED_TABLE.sub(lambda found: marked_table(found["name"], tables, results), text)
 
 
 def main() -> None:
     folder = next((Path(word) for word in sys.argv[1:] if word != "--check"), ROOT / "docs")
     results = Results(json.loads((folder / "benchmarks.json").read_text()))
 
-    files = {folder / "benchmarks.md": page(results)}
+    files = {folder / name: page(name, tables, results) for name, tables in PAGES.items()}
     if "commands" in results.tables:
         files[folder / "pictures/benchmark.svg"] = chart.picture(results)
 

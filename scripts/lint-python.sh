@@ -15,6 +15,6 @@ mypy --strict tests/operations
 mypy --strict tests/sentinel
 mypy scripts packaging
 mypy --ignore-missing-imports benches/peers/run.py benches/peers/locks_asyncio.py
-mypy --strict benches/events
+mypy --strict benches/failover/measure.py
 mypy --strict tests/systemd
 mypy --strict --ignore-missing-imports proof

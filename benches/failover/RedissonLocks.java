@@ -17,7 +17,7 @@ import org.redisson.config.Config;
 import org.redisson.config.ReadMode;
 
 /**
- * Lets overlaps.py use Redisson's {@code RLock} with its default settings.
+ * Lets locks.py use Redisson's {@code RLock} with its default settings.
  *
  * <p>The arguments are the port of a Sentinel, and those of the servers. It prints its own port when it is ready, and
  * there it reads lines of the forms {@code acquire PORT KEY TTL} and {@code release PORT KEY}. {@code hold PORT KEY} takes
@@ -32,7 +32,7 @@ public final class RedissonLocks {
     private final Map<String, RedissonClient> clients = new HashMap<>();
 
     private RedissonLocks(String[] ports) {
-        Config sentinel = new Config().setLockWatchdogTimeout(10_000);
+        Config sentinel = new Config();
         sentinel.useSentinelServers()
                 .setMasterName("locks")
                 .addSentinelAddress("redis://127.0.0.1:" + ports[0])

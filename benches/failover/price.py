@@ -15,9 +15,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from deployment import OWNER_PREFIX, PACKAGES, Deployment, deployment
+from deployment import OWNER_PREFIX, PACKAGES, deployment
 from etcd import EtcdConnection, Member, etcd_leader
 
+from kit.group import ServerGroup
 from kit.paths import ROOT
 from kit.resp import Connection
 from kit.server import Server
@@ -144,7 +145,7 @@ def grants(ways: list[Way], rounds: int) -> Column:
     }
 
 
-def shared_connection(deployments: dict[str, Deployment], wait: int) -> Column:
+def shared_connection(deployments: dict[str, ServerGroup], wait: int) -> Column:
     program = (ROOT / "benches/failover/shared.mjs").read_text()
     ports = [str(servers.primary.port) for servers in deployments.values()]
 
@@ -163,11 +164,11 @@ def main() -> None:
     rounds, *builds = sys.argv[1:]
 
     with (
-        deployment("", has_sentinels=False) as plain,
-        deployment(f"{REPLICAS} sync-long-leases yes", has_sentinels=False) as safe,
+        deployment("") as plain,
+        deployment(f"{REPLICAS} sync-long-leases yes") as safe,
     ):
         with etcd_leader() as leader, contextlib.ExitStack() as running:
-            rival = running.enter_context(deployment("", has_sentinels=False, module=None))
+            rival = running.enter_context(deployment("", module=None))
             ways = [
                 Way("redislock", plain.primary),
                 Way("redislock, replicas 2", safe.primary),
@@ -178,7 +179,7 @@ def main() -> None:
             ]
 
             for module, settings in itertools.product(builds, ["", REPLICAS]):
-                other = running.enter_context(deployment(settings, has_sentinels=False, module=Path(module).resolve()))
+                other = running.enter_context(deployment(settings, module=Path(module).resolve()))
                 ways.append(Way(f"{module}, {settings or 'no setting'}", other.primary))
 
             table = {"grants": grants(ways, int(rounds))}

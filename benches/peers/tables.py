@@ -210,7 +210,8 @@ TABLES = {
         f"{name}-contended": Measurement(partial(contended_lock, name, libraries), [runtime_of(name), "delay"])
         for name, libraries in LIBRARIES.items()
     },
-    "failovers": Measurement(partial(failover, "overlaps.py", "--all", str(repeats(3))), ["java"]),
+    "events": Measurement(partial(failover, "measure.py", "events", str(repeats(2))), []),
+    "failovers": Measurement(partial(failover, "measure.py", "peers", str(repeats(2))), ["java"]),
     "price": Measurement(partial(failover, "price.py", str(repeats(15))), ["node", "debian"]),
     "killed": Measurement(killed, ["python", "debian"]),
     "postgres": Measurement(partial(other, "PostgreSQL", postgres), ["python", "debian"]),

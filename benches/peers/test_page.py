@@ -36,23 +36,25 @@ def test_a_new_figure_changes_only_its_row(results: Any, tmp_path: Path) -> None
     assert "(×7.5)" in changed
 
 
-def test_an_overlap_with_replicas_and_a_failed_row_are_not_hidden(results: Any, tmp_path: Path) -> None:
-    clean = {"runs": 3, "failed runs": 0, "overlaps": 0, "leases": 90, "long leases lost": 0, "long leases": 12}
-    clean |= {"pause": 3_000_000, "split votes": 0, "double promotions": 0}
-    crash = {
-        "Redisson RLock": {"runs": 0, "failed runs": 3},
+def test_an_overlap_with_replicas_and_a_failed_run_are_not_hidden(results: Any, tmp_path: Path) -> None:
+    clean = {"runs": 2, "failed runs": 0, "overlaps": 0, "leases": 90, "holders lost": 0, "holders": 24}
+    clean |= {"shortest pause": 3_000_000, "longest pause": 3_000_000, "split votes": 0}
+    ours = {
+        "SET NX PX": clean | {"runs": 0, "failed runs": 2},
         "redislock": clean | {"failed runs": 1, "split votes": 2},
-        "redislock, replicas 2": clean | {"overlaps": 1},
+        "redislock, replicas 2": clean | {"overlaps": 1, "holders lost": 6, "longest pause": 9_000_000},
     }
-    figures = {"The primary is killed": crash, "after a promotion": {"redislock, replicas 2": {"runs": 0}}}
 
-    results["failovers"] = results["server"] | {"figures": figures}
+    results["events"]["figures"] = {"Sentinel: a crash": ours}
+    results["failovers"]["figures"] = {"Sentinel: a crash": {"Redisson RLock": ours["SET NX PX"]}}
     page = page_of(results, tmp_path)
 
     assert "| **redislock, `replicas 2`** | 1/90 |" in page
     assert "| Redisson `RLock` | all runs failed |" in page
     assert "| redislock | 0/90 (failed runs: 1) |" in page
-    assert "| redislock | 3.0 s (split votes: 2) |" in page
+
+    cells = "all runs failed | 3 s (split votes: 2) (failed runs: 1) | 3 to 9 s, 25 % lost, **overlaps**"
+    assert f"| Sentinel | a crash | {cells} |" in (tmp_path / "guarantees.md").read_text()
 
 
 def test_a_later_run_names_only_its_tables_and_its_other_versions(results: Any, tmp_path: Path) -> None:

@@ -1,54 +1,67 @@
-"""The tables on failovers, on the price of surviving them, and on a holder that dies."""
-
-from collections.abc import Callable
+"""The tables on restarts and failovers, on the price of surviving them, and on a holder that dies."""
 
 from .formats import duration, table
-from .results import Results
+from .results import NOT_MEASURED, Results
 
+ALL_FAILED = "all runs failed"
 SAFE = "redislock, replicas 2"
 LABELS = {
     "SET NX PX": "`SET NX PX`",
     "SET NX PX, WAIT 1": "`SET NX PX`, then `WAIT 1`",
     "Redisson RLock": "Redisson `RLock`",
     SAFE: "**redislock, `replicas 2`**",
-    "the same, without RECLAIM": "redislock, `replicas 2`, without `RECLAIM`",
     "redislock, replicas 2, a long lease": "redislock, `replicas 2`, a long lease",
     "redislock, WAIT 1": "redislock, then `WAIT 1`",
     "redislock-session": "redislock, with a session",
 }
 
 
-def overlaps(results: Results) -> str:
-    return by_event(results, overlaps_cell)
-
-
-def pauses(results: Results) -> str:
-    return by_event(results, pause_cell)
-
-
-def by_event(results: Results, cell: Callable[[dict[str, float]], str]) -> str:
-    """A table with a column for each kind of failover, and a row for each lock."""
-    events = {event: column for event, column in results["failovers"].items() if event != "after a promotion"}
-    names = dict.fromkeys(name for column in events.values() for name in column)
+def events(results: Results) -> str:
+    """The manual's table, with a row for each event."""
+    head = ["setup", "event", "pause with `SET NX PX`", "with redislock's defaults", "with `replicas 2`"]
     rows = []
 
-    for name in names:
-        cells = [cell(column[name]) if column[name]["runs"] else "all runs failed" for column in events.values()]
-        rows.append([LABELS.get(name, name), *cells])
+    for event, column in results["events"].items():
+        cells = [cost(column[name]) if name in column else "" for name in ["SET NX PX", "redislock", SAFE]]
+        rows.append([*event.split(": ", 1), *cells])
 
-    return table(["lock", *events], rows)
-
-
-def overlaps_cell(figures: dict[str, float]) -> str:
-    return f"{figures['overlaps']}/{figures['leases']}{incidents(figures, 'double promotions', 'failed runs')}"
+    return table(head, rows, text_columns=len(head))
 
 
-def pause_cell(figures: dict[str, float]) -> str:
-    cell = duration(figures["pause"])
-    if figures["long leases lost"]:
-        cell += f", {figures['long leases lost']}/{figures['long leases']} lost"
+def cost(figures: dict[str, float]) -> str:
+    """The range of the pauses in whole seconds, and what else has gone wrong."""
+    if not figures["runs"]:
+        return ALL_FAILED
 
-    return cell + incidents(figures, "split votes")
+    shortest, longest = (round(figures[field] / 1e6) for field in ["shortest pause", "longest pause"])
+    parts = [f"{longest} s" if shortest == longest else f"{shortest} to {longest} s"]
+
+    if figures["holders lost"]:
+        parts.append(f"{100 * figures['holders lost'] / figures['holders']:.0f} % lost")
+    if figures["overlaps"]:
+        parts.append("**overlaps**")
+
+    return ", ".join(parts) + incidents(figures, "split votes", "failed runs")
+
+
+def overlaps(results: Results) -> str:
+    """The comparison with other locks, in the events in which those were measured."""
+    columns = {event: peers | results["events"].get(event, {}) for event, peers in results["failovers"].items()}
+    rows = [
+        [LABELS.get(name, name), *(overlaps_cell(column.get(name)) for column in columns.values())]
+        for name in ["SET NX PX", "SET NX PX, WAIT 1", "Redisson RLock", "redislock", SAFE]
+    ]
+
+    return table(["lock", *(event.removeprefix("Sentinel: ") for event in columns)], rows)
+
+
+def overlaps_cell(figures: dict[str, float] | None) -> str:
+    if figures is None:
+        return NOT_MEASURED
+    if not figures["runs"]:
+        return ALL_FAILED
+
+    return f"{figures['overlaps']}/{figures['leases']}{incidents(figures, 'failed runs')}"
 
 
 def incidents(figures: dict[str, float], *fields: str) -> str:
