@@ -55,7 +55,10 @@ fn assert_refuses_only_grants(primary: &Server, token: i64) {
     assert_eq!(settled(&mut client, "LOCK.RENEW job anna 600000").int(), token);
     assert_eq!(settled(&mut client, "LOCK.MRENEW 1 job anna 600000").ints(), [token]);
     assert_reclaims(primary, token);
-    settled(&mut client, "LOCK.GUARD job anna SET {job}:result done").assert_ok();
+
+    if primary.version().has_guard() {
+        settled(&mut client, "LOCK.GUARD job anna SET {job}:result done").assert_ok();
+    }
 
     for grant in ["LOCK.ACQUIRE other ben 600000", "LOCK.ACQUIRE job ben 600000 WAIT 0"] {
         assert!(client.run(grant).error().starts_with(REFUSAL), "{grant}");
@@ -101,11 +104,15 @@ fn a_renewal_still_needs_a_majority() {
         group.freeze(true);
         surplus.stop_signal();
 
-        for request in [
+        let requests = [
             "LOCK.RENEW job anna 600000".to_owned(),
             format!("LOCK.RENEW job anna 600000 RECLAIM {token}"),
             "LOCK.GUARD job anna SET result done".to_owned(),
-        ] {
+        ];
+
+        for request in
+            requests.into_iter().filter(|request| version.has_guard() || !request.contains("GUARD"))
+        {
             assert!(client.run(&request).error().starts_with("NOREPLICAS not enough replicas"), "{request}");
         }
 
