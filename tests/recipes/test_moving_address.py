@@ -1,4 +1,4 @@
-"""The remedies of docs/libraries.md for clients that stay at the old primary behind HAProxy, and the failure without."""
+"""The remedies of docs/libraries.md for clients that stay at an old primary behind HAProxy, and the failure without."""
 
 import subprocess
 from collections.abc import Callable, Iterator
