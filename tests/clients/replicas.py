@@ -117,7 +117,6 @@ async def a_reclaim_has_the_ttl_of_its_renewal(s: Stage) -> None:
 
 @rule(8)
 async def a_holder_that_may_not_reclaim_is_not_told_to(s: Stage) -> None:
-    """A driver says `without=trimmed-errors` if its library passes the server's advice on."""
     async with connected_group(s) as group:
         session = await s.holding("session", key=s.second_key)
         taken_over = await s.taking_over()
@@ -131,8 +130,7 @@ async def a_holder_that_may_not_reclaim_is_not_told_to(s: Stage) -> None:
         for error in errors:
             if not ("QUARANTINE" in error and "can't confirm a lease" in error):
                 raise MayBeLate(f"the error does not name the quarantine: {error}")
-            if s.supported("trimmed-errors"):
-                assert_asks_for_no_command(error)
+            assert_asks_for_no_command(error)
 
         for lock in (session, taken_over):
             await s.order("release", lock).answers("ok")

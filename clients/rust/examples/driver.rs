@@ -112,7 +112,7 @@ async fn connect(id: String, request: LockRequest) {
     match async { request.acquire().await?.release().await }.await {
         Ok(()) => {
             let features = "blocking-wait,retry_for,forever,db,owner,resizable,takeover,login";
-            println!("{id} ok with={features} without=trimmed-errors");
+            println!("{id} ok with={features}");
         }
         failure => answer(&id, failure),
     }
