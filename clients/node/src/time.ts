@@ -23,7 +23,7 @@ const boot = (): number => uptime() * 1000 - monotonic();
 const known = boot();
 let [seen, slept] = [Date.now() - monotonic(), 0];
 
-/** Milliseconds on a clock that nobody can set, and that goes on while the process or the machine is stopped. */
+/** Milliseconds on a clock that nobody can set, and that goes on while the process or the machine is suspended. */
 export function now(): number {
   const steady = monotonic();
   const wall = Date.now() - steady;

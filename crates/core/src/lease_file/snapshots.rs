@@ -32,7 +32,7 @@ pub enum LastSnapshot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dumped {
     /// The number of the last snapshot before its end.
-    last: u32,
+    ended_after: u32,
     /// Whether the snapshot that was the saved one then contains it, too.
     in_saved: bool,
 }
@@ -50,19 +50,19 @@ impl Snapshots {
     }
 
     /// Another snapshot begins.
-    pub(super) fn begin(&mut self, snapshot: Snapshot, last: LastSnapshot) {
-        if last != LastSnapshot::NotSaved {
+    pub(super) fn begin(&mut self, snapshot: Snapshot, outcome: LastSnapshot) {
+        if outcome != LastSnapshot::NotSaved {
             self.saved = self.last;
         }
         self.last = snapshot;
     }
 
     /// The snapshot that has just begun contains none of the leases that have ended.
-    pub(super) fn exclude_ended(&mut self, last: LastSnapshot) {
-        if last != LastSnapshot::NotSaved {
+    pub(super) fn exclude_ended(&mut self, outcome: LastSnapshot) {
+        if outcome != LastSnapshot::NotSaved {
             self.newest_saved = self.number;
         }
-        if last == LastSnapshot::Saved {
+        if outcome == LastSnapshot::Saved {
             self.oldest_saved = self.number;
         }
 
@@ -80,20 +80,24 @@ impl Snapshots {
     pub(super) fn containing(&self, lease: &Lease) -> Option<Dumped> {
         self.last
             .may_contain(lease)
-            .then(|| Dumped { last: self.number, in_saved: self.saved.may_contain(lease) })
+            .then(|| Dumped { ended_after: self.number, in_saved: self.saved.may_contain(lease) })
     }
 
     /// Whether the saved or the last snapshot may still contain a lease that has ended.
-    pub(super) fn may_contain(&self, Dumped { last, in_saved }: Dumped) -> bool {
-        let is_in_saved = self.oldest_saved <= last && (in_saved || last <= self.newest_saved);
+    pub(super) fn may_contain(&self, Dumped { ended_after, in_saved }: Dumped) -> bool {
+        // A snapshot that has begun after the lease's end does not contain it.
+        let may_saved_be_older = self.oldest_saved <= ended_after;
 
-        is_in_saved || last == self.number
+        // It is in the snapshot before its end, which may have been saved since, and perhaps in the one that was saved then.
+        let is_in_older_saved = in_saved || ended_after <= self.newest_saved;
+
+        (may_saved_be_older && is_in_older_saved) || ended_after == self.number
     }
 }
 
 impl Dumped {
     /// For the entries of the previous process, whose dump this one has loaded.
-    pub(super) const BEFORE_START: Self = Self { last: 0, in_saved: true };
+    pub(super) const BEFORE_START: Self = Self { ended_after: 0, in_saved: true };
 
     /// The same for an entry that also stands for an earlier lease, which may be in the saved snapshot.
     pub(super) fn with_earlier(self) -> Self {

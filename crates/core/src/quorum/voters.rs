@@ -28,12 +28,15 @@ impl Voters<'_> {
         2 * silent > self.count && silent >= 2
     }
 
-    /// Whether half of the Sentinels have connected within this time. The leader of a failover reconnects late, and one may be down.
+    /// Whether as many Sentinels have connected within this time as older ones are heard. The leader of a failover reconnects
+    /// late, and one may be down.
     pub(super) fn are_new(&self, within: u64) -> bool {
         // A slow server takes even these for silent.
         let is_new = |voter: &Voter| voter.is_sentinel && voter.age < within + ROUNDING;
+        let new = self.seen.iter().filter(|voter| is_new(voter)).count();
+        let old_and_heard = self.heard(|voter| !is_new(voter));
 
-        self.seen.iter().filter(|voter| is_new(voter)).count() >= self.heard(|voter| !is_new(voter)).max(1)
+        new > 0 && new >= old_and_heard
     }
 
     /// Whether half of them have been connected for this time.

@@ -118,9 +118,9 @@ impl<'a> OldPrimary<'a> {
         let voters = self.seen_voters(time);
         if self.history.deployment == Deployment::Sentinel
             && !voters.is_empty()
-            && self.contact.needs_watch_check(now)
+            && self.contact.watch.needs_check(now)
         {
-            self.contact.note_watch(true, now);
+            self.contact.watch.note_check(true, now);
         }
         if self.contact.needs_voters(now) {
             self.contact.note_voters(&voters, now);
