@@ -2,8 +2,9 @@ package redislock;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
-import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -50,35 +51,18 @@ final class GroupTopology implements Topology {
             var result = new Gate<String>();
             found = result;
             nextSurvey = Clock.now() + Command.ANSWER_TIME;
-            Tasks.WORKERS.execute(() -> askAll().thenAccept(survey -> choose(survey, result)));
+            Tasks.WORKERS.execute(() -> findPrimary(result));
         }
         return found;
     }
 
-    private CompletableFuture<Survey> askAll() {
+    /** Blocks a platform thread. Renewals wait for the result, and a virtual thread may find all carriers busy. */
+    private void findPrimary(Gate<String> result) {
         var survey = new Survey();
-        var done = new CompletableFuture<Survey>();
-        var answers = new ArrayList<CompletableFuture<?>>();
+        servers.forEach(server -> survey.ask(server, new Channel(driver, server)));
+        survey.finish();
 
-        for (String server : servers) {
-            var channel = new Channel(driver, server);
-            done.thenRun(channel::close);
-            answers.add(channel.send(Command.of("ROLE")).whenComplete((reply, thrown) -> {
-                if (thrown != null) {
-                    survey.noteError(LockException.of(thrown));
-                } else if (Replies.array(reply.value()).indexOf("master") == 0) {
-                    survey.primaries.add(server);
-                    Tasks.later(STRAGGLER_TIME, () -> done.complete(survey));
-                }
-            }));
-        }
-
-        Tasks.all(answers).whenComplete((all, error) -> done.complete(survey));
-        return done;
-    }
-
-    /** Of several primaries, all processes choose the same: the first in the list. */
-    private void choose(Survey survey, Gate<String> result) {
+        // Of several primaries, all processes choose the same: the first in the list.
         String chosen =
                 servers.stream().filter(survey.primaries::contains).findFirst().orElse(null);
         String former;
@@ -98,16 +82,33 @@ final class GroupTopology implements Topology {
         result.open(chosen);
     }
 
-    /** What the servers have answered. */
+    /** Asks all servers concurrently, and collects their answers. */
     private static final class Survey {
         final Set<String> primaries = ConcurrentHashMap.newKeySet();
         volatile LockException error = LockException.noAnswer("no server of the list is a primary", null);
 
-        /** A wrong login says more than a server that is down. */
-        void noteError(LockException failure) {
-            if (!failure.isTransient()) {
-                error = failure;
-            }
+        private final Map<Channel, CompletableFuture<?>> answers = new HashMap<>();
+        private final CompletableFuture<String> firstPrimary = new CompletableFuture<>();
+
+        void ask(String server, Channel channel) {
+            answers.put(channel, channel.send(Command.of("ROLE")).whenComplete((reply, thrown) -> {
+                if (thrown == null && Replies.array(reply.value()).indexOf("master") == 0) {
+                    primaries.add(server);
+                    firstPrimary.complete(server);
+                } else if (thrown != null && !LockException.of(thrown).isTransient()) {
+                    // A wrong login says more than a server that is down.
+                    error = LockException.of(thrown);
+                }
+            }));
+        }
+
+        /** Waits for the answers, and closes the connections. */
+        void finish() {
+            var allAnswers = Tasks.all(answers.values());
+            Blocker.await(Double.POSITIVE_INFINITY, CompletableFuture.anyOf(firstPrimary, allAnswers));
+            Blocker.await(STRAGGLER_TIME, allAnswers);
+
+            answers.keySet().forEach(Channel::close);
         }
     }
 }
