@@ -1,10 +1,9 @@
 package redislock;
 
-import java.util.ArrayList;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentSkipListMap;
 import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
 
@@ -30,25 +29,18 @@ final class Mailbox {
      */
     record Ticket(List<String> via, CompletableFuture<@Nullable Granted> outcome) {}
 
-    /** The longest time for which the server blocks a read, in milliseconds. */
-    private static final int READ_TIME = 2000;
-
-    /** The server keeps a mailbox for 5 s after a read has ended. That leaves time to replace a dead connection. */
-    private static final int READ_TIMEOUT = READ_TIME + 2500;
-
-    /** After so many failed reads in a row, the mailbox has probably expired. */
-    private static final int FAILED_READS = 4;
-
     private static final int IDLE_TIME = 10_000;
 
     private final Node node;
+    private final Reader reader = new Reader();
     private final double created = Clock.now();
     private final Gate<Boolean> opened = new Gate<>();
-    private final Map<Long, CompletableFuture<@Nullable Granted>> expected = new LinkedHashMap<>();
+    private final Map<Long, CompletableFuture<@Nullable Granted>> expected = new ConcurrentSkipListMap<>();
     private long lastId;
     private double lastUse = created;
     private volatile @Nullable String name;
-    private volatile @Nullable Channel reader;
+
+    /** Why the mailbox has ended. That is final: the node opens a new one for later requests. */
     private volatile @Nullable LockException end;
 
     Mailbox(Node node) {
@@ -62,28 +54,28 @@ final class Mailbox {
             return;
         }
 
-        send(Command.of("LOCK.NEXT", "NEW", "0")).thenApply(Mailbox::nameIn).whenComplete((given, thrown) -> {
+        var creation = reader.send(Command.of("LOCK.NEXT", "NEW", "0"));
+        creation.thenAccept(this::takeName).whenComplete((done, thrown) -> {
             if (thrown == null) {
-                name = given;
-                read(0, 0);
+                reader.read();
                 opened.open(true);
-                return;
+            } else {
+                failToOpen(LockException.of(thrown));
             }
-
-            var error = LockException.of(thrown);
-            if (error.code().equals(LockException.NO_PERMISSION)) {
-                error = error.withAdvice("waiting for a lock needs the command LOCK.NEXT: give this user the ACL"
-                        + " permission +lock.next");
-            }
-
-            // In this order, a caller that hears of the error and asks again gets a new mailbox.
-            abandon(error);
-            opened.fail(error);
         });
     }
 
-    private static String nameIn(Reply reply) {
-        return Replies.text(Replies.array(reply.value(), 3).get(0));
+    private void takeName(Reply reply) {
+        name = Replies.text(Replies.array(reply.value(), 3).get(0));
+    }
+
+    private void failToOpen(LockException cause) {
+        String advice = "waiting for a lock needs the command LOCK.NEXT: give this user the ACL permission +lock.next";
+        LockException error = cause.code().equals(LockException.NO_PERMISSION) ? cause.withAdvice(advice) : cause;
+
+        // In this order, a caller that hears of the error and asks again gets a new mailbox.
+        abandon(error);
+        opened.fail(error);
     }
 
     /** True when the mailbox takes requests; false in the in-memory fake, which has no mailboxes. */
@@ -106,8 +98,7 @@ final class Mailbox {
     }
 
     boolean isOverdueBy(double time) {
-        Channel channel = reader;
-        return channel != null && channel.isSilentFor(name == null ? time : READ_TIME + time);
+        return reader.isSilentFor(name == null ? time : Reader.READ_TIME + time);
     }
 
     /** Keeps the mailbox from being closed as idle. False if it has ended. */
@@ -125,66 +116,18 @@ final class Mailbox {
         long id = ++lastId;
         var outcome = new CompletableFuture<@Nullable Granted>();
         expected.put(id, outcome);
-        outcome.whenComplete((granted, error) -> forget(id));
+        outcome.whenComplete((granted, error) -> expected.remove(id));
         return new Ticket(List.of("VIA", name, Long.toString(id)), outcome);
     }
 
-    private synchronized @Nullable CompletableFuture<@Nullable Granted> forget(long id) {
-        return expected.remove(id);
-    }
+    private void deliver(List<?> outcome, double asked) {
+        var waiter = expected.remove(Replies.number(outcome.get(0)));
 
-    /** The cursor acknowledges the outcomes so far. So after a broken connection, the server sends the rest again. */
-    private void read(long cursor, int failures) {
-        if (endIfIdle()) {
-            closeReader();
-            return;
+        // Without a waiter the request was withdrawn, and that has released its grant.
+        if (waiter != null) {
+            var grant = Tasks.attempt(() -> CompletableFuture.completedFuture(grantIn(outcome, asked)));
+            Tasks.forward(grant, waiter);
         }
-
-        var words = List.of("LOCK.NEXT", name, Long.toString(cursor), "WAIT", Integer.toString(READ_TIME));
-        send(new Command(words, READ_TIMEOUT)).thenApply(this::deliverAll).whenComplete((next, thrown) -> {
-            if (thrown == null) {
-                read(next, 0);
-                return;
-            }
-
-            var error = LockException.of(thrown);
-            if (error.isUnanswered() && failures < FAILED_READS) {
-                Tasks.later(100 * failures, () -> read(cursor, failures + 1));
-            } else {
-                abandon(error);
-            }
-        });
-    }
-
-    private CompletableFuture<Reply> send(Command command) {
-        return Tasks.attempt(() -> {
-            Channel channel = reader;
-            if (channel == null || !channel.isUsable()) {
-                closeReader();
-                channel = node.openChannel();
-                reader = channel;
-            }
-            return channel.send(command);
-        });
-    }
-
-    /** Returns the next cursor. */
-    private long deliverAll(Reply reply) {
-        List<?> parts = Replies.array(reply.value(), 3);
-        for (Object item : Replies.array(parts.get(2))) {
-            List<?> outcome = Replies.array(item);
-            var waiter = forget(Replies.number(outcome.get(0)));
-
-            // Without a waiter the request was withdrawn, and that has released its grant.
-            if (waiter != null) {
-                try {
-                    waiter.complete(grantIn(outcome, reply.asked()));
-                } catch (RuntimeException error) {
-                    waiter.completeExceptionally(error);
-                }
-            }
-        }
-        return Replies.count(parts.get(1));
     }
 
     /** An outcome is the id of its request, a word, and the details of that word. */
@@ -206,18 +149,16 @@ final class Mailbox {
 
     /** Stops reading, so the server forgets the mailbox. Its requests get a transient error, and are sent again. */
     void abandon(LockException why) {
-        List<CompletableFuture<@Nullable Granted>> waiters;
         synchronized (this) {
             if (end != null) {
                 return;
             }
             end = why;
-            waiters = new ArrayList<>(expected.values());
         }
 
-        closeReader();
+        reader.close();
         LockException error = lost(why);
-        waiters.forEach(waiter -> waiter.completeExceptionally(error));
+        expected.values().forEach(waiter -> waiter.completeExceptionally(error));
     }
 
     /** If a request has reached a server that lacks this mailbox, a new one must be tried. */
@@ -234,10 +175,73 @@ final class Mailbox {
         return new LockException(LockException.NO_MAILBOX, "the wait was broken off: " + why.getMessage(), why);
     }
 
-    private void closeReader() {
-        Channel channel = reader;
-        if (channel != null) {
-            channel.close();
+    /**
+     * Sends one LOCK.NEXT after the other until the mailbox ends, and replaces a connection that fails.
+     *
+     * <p>Each reply starts the next read, so the loop needs no thread. A platform thread would add a context switch to
+     * each grant. A virtual thread would deliver no grant while the program keeps all carriers busy.
+     */
+    private final class Reader {
+        /** The longest time for which the server blocks a read, in milliseconds. */
+        static final int READ_TIME = 2000;
+
+        /** The server keeps a mailbox for 5 s after a read has ended. That leaves time to replace a dead connection. */
+        private static final int READ_TIMEOUT = READ_TIME + 2500;
+
+        /** After so many failed reads in a row, the mailbox has probably expired. */
+        private static final int FAILED_READS = 4;
+
+        private volatile @Nullable Channel channel;
+        private int failures;
+
+        /** Acknowledges the outcomes so far. So after a broken connection, the server sends the rest again. */
+        private long cursor;
+
+        void read() {
+            if (endIfIdle()) {
+                close();
+                return;
+            }
+
+            var words = List.of("LOCK.NEXT", name, Long.toString(cursor), "WAIT", Integer.toString(READ_TIME));
+            send(new Command(words, READ_TIMEOUT)).thenAccept(this::receive).whenComplete((done, thrown) -> {
+                if (thrown == null) {
+                    read();
+                } else if (LockException.of(thrown).isUnanswered() && failures < FAILED_READS) {
+                    Tasks.later(100 * failures++, this::read);
+                } else {
+                    abandon(LockException.of(thrown));
+                }
+            });
+        }
+
+        /** A reply has the mailbox's name, the next cursor, and the outcomes. */
+        private void receive(Reply reply) {
+            List<?> parts = Replies.array(reply.value(), 3);
+            Replies.array(parts.get(2)).forEach(outcome -> deliver(Replies.array(outcome), reply.asked()));
+
+            cursor = Replies.count(parts.get(1));
+            failures = 0;
+        }
+
+        CompletableFuture<Reply> send(Command command) {
+            return Tasks.attempt(() -> {
+                if (channel == null || !channel.isUsable()) {
+                    close();
+                    channel = node.openChannel();
+                }
+                return channel.send(command);
+            });
+        }
+
+        boolean isSilentFor(double time) {
+            return channel != null && channel.isSilentFor(time);
+        }
+
+        void close() {
+            if (channel != null) {
+                channel.close();
+            }
         }
     }
 }

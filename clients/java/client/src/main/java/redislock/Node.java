@@ -105,8 +105,7 @@ final class Node {
 
     /** Counts a request without VIA. Returns false if it should use the mailbox, because requests pile up. */
     boolean beginDirectRequest() {
-        Mailbox current = mailbox;
-        if (current != null && current.isAlive()) {
+        if (mailbox != null && mailbox.isAlive()) {
             return false;
         }
         return directRequests.getAndUpdate(count -> Math.min(count + 1, DIRECT_REQUESTS)) < DIRECT_REQUESTS;
@@ -117,23 +116,20 @@ final class Node {
     }
 
     boolean hasOpenMailbox() {
-        Mailbox current = mailbox;
-        return current != null && current.isOpen();
+        return mailbox != null && mailbox.isOpen();
     }
 
     /** Whether the user has just been refused a mailbox. Each further attempt would open another connection. */
     boolean deniesMailboxes() {
-        Mailbox current = mailbox;
-        return current != null && current.wasDeniedWithin(RECHECK_TIME);
+        return mailbox != null && mailbox.wasDeniedWithin(RECHECK_TIME);
     }
 
     /** The mailbox of this server. It is opened if there is none. */
     Mailbox mailbox() {
         Mailbox fresh;
         synchronized (this) {
-            Mailbox current = mailbox;
-            if (current != null && current.keepOpen()) {
-                return current;
+            if (mailbox != null && mailbox.keepOpen()) {
+                return mailbox;
             }
             fresh = new Mailbox(this);
             mailbox = fresh;
@@ -171,9 +167,8 @@ final class Node {
     void retireConnections() {
         channels.forEach(Channel::retire);
 
-        Mailbox current = mailbox;
-        if (current != null) {
-            current.abandon(LockException.noAnswer("the program has replaced its client", null));
+        if (mailbox != null) {
+            mailbox.abandon(LockException.noAnswer("the program has replaced its client", null));
         }
     }
 
@@ -183,9 +178,8 @@ final class Node {
             closed = true;
         }
 
-        Mailbox current = mailbox;
-        if (current != null) {
-            current.abandon(LockException.noAnswer("the connections to " + address + " were closed", null));
+        if (mailbox != null) {
+            mailbox.abandon(LockException.noAnswer("the connections to " + address + " were closed", null));
         }
 
         List<Channel> all = List.copyOf(channels);
