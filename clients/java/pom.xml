@@ -53,7 +53,7 @@
     <boot3.version>3.3.13</boot3.version>
     <micrometer.version>1.18.1</micrometer.version>
     <integration.version>7.2.1</integration.version>
-    <shedlock.version>7.12.0</shedlock.version>
+    <shedlock.version>7.13.0</shedlock.version>
   </properties>
   <dependencies>
     <dependency>

@@ -9,7 +9,7 @@
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <boot.version>4.2.1</boot.version>
-    <shedlock.version>7.12.0</shedlock.version>
+    <shedlock-spring.version>7.12.0</shedlock-spring.version>
     <redisson.version>4.9.0</redisson.version>
   </properties>
   <profiles>
@@ -19,7 +19,7 @@
         <!-- This Spring Boot runs on Java 25, but can't parse its class files. -->
         <maven.compiler.release>21</maven.compiler.release>
         <boot.version>3.3.13</boot.version>
-        <shedlock.version>5.16.0</shedlock.version>
+        <shedlock-spring.version>5.16.0</shedlock-spring.version>
         <redisson.version>3.37.0</redisson.version>
       </properties>
       <build>
@@ -78,7 +78,7 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-spring</artifactId>
-      <version>${shedlock.version}</version>
+      <version>${shedlock-spring.version}</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
