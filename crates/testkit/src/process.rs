@@ -1,12 +1,13 @@
 //! Child processes that don't outlive the test process.
 
 use std::io;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::{Mutex, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 
 use crate::wait::poll_until;
 
@@ -47,7 +48,11 @@ fn prepare() -> io::Result<()> {
     Ok(())
 }
 
-/// A child process and its cached exit status.
+/// A child process and its cached exit status. Dropping it kills the process, and on Linux also all that it has forked.
+///
+/// A fork can outlive a killed server forever: in a diskless sync of Redis 6.2, it blocks on a full pipe that nobody reads.
+/// The forks are in the process group that has the child's PID. The child is reaped only by the drop, so that no other
+/// process can get that PID before.
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
@@ -65,13 +70,24 @@ impl Process {
 
     /// The exit status, or `None` while the process runs.
     pub(crate) fn status(&mut self) -> Option<ExitStatus> {
+        self.read_status(WaitIdOptions::NOHANG)
+    }
+
+    /// Asks for the exit status without reaping the child.
+    fn read_status(&mut self, options: WaitIdOptions) -> Option<ExitStatus> {
         if self.status.is_none() {
-            self.status = self.child.try_wait().expect("a child can be waited for");
+            let pid = Pid::from_child(&self.child);
+            let options = options | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let end =
+                retry_on_intr(|| waitid(WaitId::Pid(pid), options)).expect("a child can be waited for")?;
+
+            let (code, signal) = (end.exit_status().unwrap_or(0), end.terminating_signal().unwrap_or(0));
+            self.status = Some(ExitStatus::from_raw((code << 8) | signal));
         }
         self.status
     }
 
-    /// Sends a signal, unless the process has exited: its PID may have been reused.
+    /// Sends a signal, unless the process has exited.
     pub(crate) fn signal(&mut self, signal: libc::c_int) {
         if self.status().is_none() {
             let signal = Signal::from_named_raw(signal).expect("a signal with a name");
@@ -96,11 +112,19 @@ impl Process {
         poll_until(Instant::now() + within, || self.status())
     }
 
+    /// Kills the process, and waits for its exit. Its forks go on, as after a real crash.
     pub(crate) fn kill(&mut self) {
         self.signal(libc::SIGKILL);
-        if self.status.is_none() {
-            self.status = self.child.wait().ok();
-        }
+        self.read_status(WaitIdOptions::empty());
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+
+        let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        let _ = self.child.wait();
     }
 }
 
