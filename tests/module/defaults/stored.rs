@@ -117,3 +117,21 @@ fn a_file_of_format_2_opens_whole() {
         assert_free(&server, "ended");
     });
 }
+
+#[test]
+fn the_file_of_0_11_0_opens_whole() {
+    on_every_server(|version| {
+        let server = stopped(Server::builder(version));
+        fs::write(server.lease_file(), fs::read(stored("0.11.0/leases")).unwrap()).unwrap();
+        server.restart();
+
+        // The second start reads what the first one has made of that file.
+        for _ in 0..2 {
+            assert_recovers(&server, 13);
+            assert_eq!(Holder::of(&mut server.connect(), "nested").holds, 3);
+            assert_eq!(owners(&server, "several:b"), ["frank"]);
+            assert_eq!(owners(&server, "fenced"), ["alice"]);
+            crash(&server);
+        }
+    });
+}
