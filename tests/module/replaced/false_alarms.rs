@@ -1,8 +1,8 @@
 //! A primary has reason for doubt, but was not replaced. Its holders keep their locks.
 
 use super::support::{
-    LEASE, NEVER, STALL, SWITCH, assert_refusing, let_survey_pass, replicated, stall, until_granting,
-    until_granting_without_a_replica, until_refusing, watched,
+    LEASE, NEVER, STALL, SWITCH, assert_refusing, let_survey_pass, replicated, stall, try_lock,
+    until_granting, until_granting_without_a_replica, until_refusing, watched,
 };
 use crate::support::group::{settled, until_field};
 use crate::support::{TIMEOUT, send_at_once};
@@ -62,6 +62,7 @@ fn a_slow_command_costs_no_renewal_while_the_only_replica_does_not_answer() {
 
         let_survey_pass(primary);
         assert_refusing(primary);
+        assert_eq!(primary.info("lock_renewing"), "1");
         assert_eq!(primary.connect().run(RENEW).int(), token);
 
         until_granting_without_a_replica(primary);
@@ -69,9 +70,9 @@ fn a_slow_command_costs_no_renewal_while_the_only_replica_does_not_answer() {
     });
 }
 
-/// Sentinel can promote a replica that returns during the stall.
+/// No replica could end the doubt, so recurring slow commands would cost all jobs their locks.
 #[test]
-fn a_stall_pauses_only_new_grants_while_the_only_replica_is_down() {
+fn a_stall_pauses_nothing_while_the_only_replica_is_down() {
     on_every_server(|version| {
         let group = watched(version, 1);
         let primary = &group.servers[0];
@@ -82,8 +83,7 @@ fn a_stall_pauses_only_new_grants_while_the_only_replica_is_down() {
         let token = hold(primary);
 
         stall(primary, STALL);
-        assert_refusing(primary);
-        assert_eq!(primary.info("lock_renewing"), "1");
+        try_lock(&mut primary.connect()).int();
         assert_eq!(primary.connect().run(RENEW).int(), token);
     });
 }
