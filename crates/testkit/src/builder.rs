@@ -80,7 +80,7 @@ impl Builder {
         self
     }
 
-    /// Loads this shared object instead of [`module_path`].
+    /// Loads this shared object instead of [`module_path()`].
     #[must_use]
     pub fn module(mut self, path: impl Into<PathBuf>) -> Self {
         self.module = Some(path.into());
