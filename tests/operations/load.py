@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
 
 from groups import Deployment, key_in
-from nodes import BOUND, Node, fields, until
+from nodes import BOUND, NO_ANSWER, Node, fields, until
 from other_application import beside_other_applications
 from sender import Sender
 
@@ -39,6 +39,28 @@ async def begins_a_quarantine(server: Node) -> None:
         return answer == "QUARANTINE"
 
     await until("the quarantine begins", is_in_quarantine)
+
+
+@asynccontextmanager
+async def beside_rivals(deployment: Deployment) -> AsyncIterator[None]:
+    """Asks each server for `LOCK` again and again, whatever its role. Fails if one grants it within the block."""
+    answers: set[str] = set()
+
+    async def keep_asking(server: Node) -> None:
+        while True:
+            with suppress(*NO_ANSWER):
+                answers.add(await answer_to("ben", server))
+            await asyncio.sleep(0.05)
+
+    async with asyncio.TaskGroup() as tasks:
+        rivals = [tasks.create_task(keep_asking(server)) for server in deployment.servers]
+        yield
+
+        for rival in rivals:
+            rival.cancel()
+
+    assert "refused" in answers, answers
+    assert "granted" not in answers, answers
 
 
 class LongHolder:

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from groups import OLD_SETTINGS, SentinelGroup, SingleServer
 from load import LOCK, LongHolder, answer_to, under_load
-from machines import run_block
 from nodes import Site, until
 from restarts import restart_all
 
@@ -46,6 +45,7 @@ async def test_a_group_is_upgraded_and_goes_back(site: Site) -> None:
 @pytest.mark.thorough
 @pytest.mark.on_every_server
 async def test_a_lease_that_the_last_release_has_ended_does_not_return(site: Site) -> None:
+    """Both releases use the same lease file, so the way back has no step for it."""
     server = await SingleServer(site, str(install(MODULE, site))).add_server()
     await server.ask("CONFIG", "SET", "appendfsync", "everysec")
     await server.ask("CONFIG", "REWRITE")
@@ -57,13 +57,14 @@ async def test_a_lease_that_the_last_release_has_ended_does_not_return(site: Sit
     # After a clean stop, the file may say that it is not needed.
     await until("the file has the lease", has_entry)
     server.server.kill()
-    assert (await run_block(server, "operate", "Delete the lease file")).status == 0
     install(LAST_MODULE, site)
     await server.start()
 
-    await server.ask("LOCK.RELEASE", LOCK, "anna")
+    assert await server.ask("LOCK.RELEASE", LOCK, "anna") == 0
     await server.stop()
     install(MODULE, site)
     await server.start()
 
+    # The quarantine of the crash goes on through both starts.
+    await server.shows(lock_quarantine=0)
     assert await answer_to("ben", server) == "granted"

@@ -6,9 +6,9 @@ import pytest
 from faulty_cli import faulty_cli
 from groups import SentinelGroup, permissions
 from hook_faults import REQUEST
-from load import LOCK, TTL, answer_to, under_load
+from load import LOCK, TTL, LongHolder, answer_to, beside_rivals, under_load
 from nodes import OPERATOR, PASSWORD, Node, Site
-from restarts import module_line, restart_all
+from restarts import module_line, restart, restart_all
 from slow_replicas import GroupWithSlowLinks
 
 from kit.paths import LAST_MODULE, MODULE
@@ -181,3 +181,34 @@ async def test_an_upgrade_without_replicas_and_the_way_back_begin_no_quarantine(
     async with under_load(group):
         for module in (MODULE, LAST_MODULE):
             await restart_all(group, module_line(f"loadmodule {module}"))
+
+
+@pytest.mark.thorough
+@pytest.mark.on_every_server
+@pytest.mark.parametrize("is_permitted", [True, False], ids=["hook_ends_quarantine", "quarantine_runs"])
+async def test_a_job_keeps_its_lock_through_an_upgrade_with_default_settings(site: Site, is_permitted: bool) -> None:
+    """The changelog's step: upgrade the replicas first, and then hand the primary's role over with the stop hook."""
+    group = SentinelGroup(site, str(LAST_MODULE))
+    await group.start()
+    if is_permitted:
+        await permit_the_end(group)
+
+    old, *replicas = group.servers
+    upgrade = module_line(f"loadmodule {MODULE}")
+    job = await LongHolder.start(group, LOCK)
+
+    async with beside_rivals(group):
+        for replica in replicas:
+            await restart(replica, upgrade)
+        await job.renews()
+        assert await group.primaries() == [old]
+
+        await restart(old, upgrade)
+        await job.renews()
+
+        new = await successor_of(old)
+        await new.shows(lock_quarantine=0)
+        assert (f"LOCK.QUARANTINE END (user {OPERATOR}" in new.server.log()) == is_permitted
+
+    await job.finishes()
+    assert await answer_to("ben", new) == "granted"
