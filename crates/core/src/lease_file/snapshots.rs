@@ -88,7 +88,7 @@ impl Snapshots {
         // A snapshot that has begun after the lease's end does not contain it.
         let may_saved_be_older = self.oldest_saved <= ended_after;
 
-        // It is in the snapshot before its end, which may have been saved since, and perhaps in the one that was saved then.
+        // The dump may be the one of that time, or the last snapshot that began before the lease ended.
         let is_in_older_saved = in_saved || ended_after <= self.newest_saved;
 
         (may_saved_be_older && is_in_older_saved) || ended_after == self.number
