@@ -6,6 +6,8 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+# Also for a server at another address of this machine. Otherwise another test's server could have its port here.
+HOST = "127.0.0.1"
 CLUSTER_BUS_OFFSET = 10_000
 KEPT_AFTER_USE = 100
 
@@ -14,14 +16,14 @@ _lasting = ExitStack()
 
 
 @contextmanager
-def reserved_port(host: str = "127.0.0.1") -> Iterator[int]:
+def reserved_port() -> Iterator[int]:
     """Keeps a port and that of its cluster bus bound. A program with SO_REUSEADDR can still listen there.
 
     The port stays reserved for a while after the block: clients go on calling a server that has ended, and must not
     reach the server of a later test.
     """
     sockets = ExitStack()
-    port = _bind(host, sockets)
+    port = _bind(sockets)
 
     try:
         yield port
@@ -39,18 +41,18 @@ def free_port() -> int:
 
 def lasting_port(cleanup: ExitStack = _lasting) -> int:
     """A port that stays reserved until `cleanup` closes or this process ends, also while nothing listens there."""
-    return _bind("127.0.0.1", cleanup.enter_context(ExitStack()))
+    return _bind(cleanup.enter_context(ExitStack()))
 
 
-def _bind(host: str, sockets: ExitStack) -> int:
+def _bind(sockets: ExitStack) -> int:
     while True:
         server = sockets.enter_context(socket.socket())
         bus = sockets.enter_context(socket.socket())
-        server.bind((host, 0))
+        server.bind((HOST, 0))
         port: int = server.getsockname()[1]
 
         try:
-            bus.bind((host, port + CLUSTER_BUS_OFFSET))
+            bus.bind((HOST, port + CLUSTER_BUS_OFFSET))
         except OSError, OverflowError:
             sockets.close()
             continue

@@ -49,7 +49,7 @@ class Server:
     ) -> None:
         self._cleanup = ExitStack()
         self.host = host
-        self.port = self._cleanup.enter_context(reserved_port(host))
+        self.port = self._cleanup.enter_context(reserved_port())
         self.address = f"{host}:{self.port}"
         self.url = f"redis://{self.address}"
         self.is_sentinel = is_sentinel
