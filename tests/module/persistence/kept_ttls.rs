@@ -74,7 +74,8 @@ fn a_replica_has_the_ttl_of_the_primary_in_a_cluster() {
 #[test]
 fn the_aof_has_the_ttl_of_the_primary() {
     on_every_server(|version| {
-        let server = Server::builder(version).aof(Fsync::Always).start();
+        // Some servers replay the AOF's transactions as the default user, and skip what that user may not send.
+        let server = Server::builder(version).default_user_on().aof(Fsync::Always).start();
         replace_locks(&mut server.connect());
 
         server.terminate();
