@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from typing import Annotated, Any
 
-import fastapi
 import pytest
 from redis.exceptions import LockError, LockNotOwnedError
 from servers import Server
@@ -272,7 +271,10 @@ def test_an_async_generator_that_closes_its_stack_releases_its_own_lease(one_ser
     asyncio.run(main())
 
 
-def test_a_def_dependency_of_fastapi_releases_each_lock(one_server: Server) -> None:
+def test_fastapi_releases_each_lock_of_a_def_dependency(one_server: Server) -> None:
+    # The runs with other versions of redis-py have no frameworks.
+    import fastapi
+
     app = fastapi.FastAPI()
     client = redislock.Redis(port=one_server.port)
 

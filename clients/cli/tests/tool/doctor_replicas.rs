@@ -16,7 +16,8 @@ fn start_group<const N: usize>(version: Version) -> [Server; N] {
 /// Starts a Sentinel that knows so many replicas, and returns it with its URL.
 fn watch(primary: &Server, replicas: usize) -> (Server, String) {
     let sentinel = sentinel(primary);
-    wait_until("it knows the replicas", || sentinel.info("master0").contains(&format!("slaves={replicas}")));
+    let count = format!("slaves={replicas}");
+    wait_until("it knows the replicas", || sentinel.connect().run("INFO sentinel").text().contains(&count));
 
     let url = format!("redis-sentinel://{}/primary", sentinel.addr());
     (sentinel, url)
