@@ -25,12 +25,16 @@ class SlowClient(redis.asyncio.Redis):
 
     slow_command: str | None = None
     held_back = 0
+    knows_that_it_waits = False
 
     async def execute_command(self, *command: Any, **options: Any) -> Any:
         if command[0] == self.slow_command:
             self.held_back += 1
             await asyncio.Event().wait()
-        return await super().execute_command(*command, **options)
+
+        reply = await super().execute_command(*command, **options)
+        self.knows_that_it_waits |= "VIA" in command
+        return reply
 
 
 @contextmanager
@@ -72,7 +76,11 @@ def test_a_cancelled_wait_leaves_the_queue_while_another_goes_on(front: Front, o
 def test_the_cleanup_is_not_repeated_once_the_server_has_answered(front: Front, one_server: Server):
     one_server.admin.execute_command("LOCK.ACQUIRE", KEY, "rival", 600_000)
     client = front.adopt(SlowClient(port=one_server.port))
-    cancel(front, start_waiter(front, one_server, client))
+    waiter = start_waiter(front, one_server, client)
+
+    # After a request without a reply, the release is rightly repeated.
+    front.until(lambda: client.knows_that_it_waits)
+    cancel(front, waiter)
     assert one_server.waiters(KEY) == 0
 
     # The background would send its release after a second.
