@@ -2,10 +2,12 @@
 import assert from "node:assert/strict";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { BlockedHolder } from "./blocked-holder.js";
-import { TTL } from "./blocking.js";
 import { newTlsListener, type TlsListener } from "./certificates.js";
 import type { Recipe } from "./holder-program.js";
 import { run, type Server } from "./servers.js";
+
+/** On a busy machine, a new thread needs seconds to load the certificates and to connect. */
+const TTL = 8000;
 
 describe("the thread's certificates", { concurrency: 3 }, () => {
   let tls: TlsListener;
