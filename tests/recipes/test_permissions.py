@@ -106,6 +106,13 @@ def group(request: pytest.FixtureRequest) -> Iterator[Group]:
         yield Group(primary, replica, sentinel)
 
 
+def has_a_waiter(server: Server) -> bool:
+    # Sentinel closes the clients' connections when it promotes a server.
+    with suppress(ConnectionError):
+        return server.info()["lock_waiters"] == "1"
+    return False
+
+
 def test_the_cli_holds_and_waits_through_a_failover(group: Group) -> None:
     url = group.url(printed_user("orders"), printed_user("finder"))
 
@@ -117,7 +124,7 @@ def test_the_cli_holds_and_waits_through_a_failover(group: Group) -> None:
 
             group.primary.kill()
             until(group.accepts_failover, "the failover begins", pause=0.2)
-            until(lambda: group.replica.info()["lock_waiters"] == "1", "the second job waits at the new primary")
+            until(lambda: has_a_waiter(group.replica), "the second job waits at the new primary")
 
             output_of(holder)
             assert "served" in output_of(waiter)
