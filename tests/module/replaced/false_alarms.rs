@@ -88,6 +88,31 @@ fn a_stall_pauses_nothing_while_the_only_replica_is_down() {
     });
 }
 
+/// A Sentinel reconnects if its ping has waited for half of its timeout, and that looks like a failover.
+#[test]
+fn recurring_slow_commands_do_not_prolong_the_doubt_after_a_replica_has_died() {
+    // A Sentinel keeps a younger connection.
+    const OLD_CONNECTION: Duration = Duration::from_secs(15);
+    const DOWN_AFTER: Duration = Duration::from_secs(5);
+
+    on_every_server(|version| {
+        let group = SentinelGroup::start(&Server::builder(version), DOWN_AFTER);
+        let primary = &group.servers[0];
+        sleep(OLD_CONNECTION);
+        let token = hold(primary);
+
+        group.servers[2].kill9();
+        stall(primary, Duration::from_millis(3_900));
+        until_refusing(primary);
+
+        sleep(Duration::from_secs(7));
+        assert_eq!(renew_after_slow_command(&mut primary.connect(), 3), token);
+
+        until_granting(primary);
+        assert_eq!(primary.connect().run(RENEW).int(), token);
+    });
+}
+
 #[test]
 fn a_restart_does_not_wait_for_a_replica_that_was_removed() {
     on_every_server(|version| {

@@ -86,6 +86,27 @@ fn a_primary_refuses_after_a_failover_that_slow_commands_have_caused() {
     });
 }
 
+/// The old primary counts on that, since it waits no longer for its demotion after such commands.
+#[test]
+fn single_slow_commands_do_not_postpone_the_demotion() {
+    on_every_server(|version| {
+        without_tilt(
+            || SentinelGroup::start(&Server::builder(version), Duration::from_secs(5)),
+            |group| {
+                let old = &group.servers[0];
+                group.begin_failover(1);
+                until_refusing(old);
+
+                for _ in 0..2 {
+                    sleep(Duration::from_secs(1));
+                    stall(old, Duration::from_millis(3_900));
+                }
+                check_no_grant_until_demotion(old)
+            },
+        );
+    });
+}
+
 #[test]
 fn a_primary_that_is_paused_just_after_a_plain_failover_grants_nothing_when_it_wakes() {
     on_every_server(|version| {

@@ -5,9 +5,6 @@ use crate::quorum::tests::dice::Dice;
 /// The time between two steps of the simulation. It is also the server's tick.
 pub(super) const STEP: u64 = 100;
 
-/// The time between two stalls of a series.
-const BREATH: u64 = 300;
-
 /// Who replaces a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deployment {
@@ -39,6 +36,8 @@ pub(super) struct History {
     pub(super) begin: u64,
     /// For how long the primary is away each time.
     pub(super) length: u64,
+    /// The time between two stalls of a series. With one step, they are consecutive turns of the event loop.
+    pub(super) breath: u64,
     /// When the first replica is promoted.
     pub(super) promotion: Option<u64>,
     /// How long after that the other replicas follow it.
@@ -76,6 +75,7 @@ impl History {
             fault,
             begin,
             length,
+            breath: dice.pick(&[STEP, 3 * STEP, 3 * STEP, 5_000]),
             promotion: None,
             reconfiguration: between(dice, STEP, 15_000),
             switches: [switch + between(dice, 0, 300), switch, between(dice, switch, 15_000)],
@@ -102,11 +102,21 @@ impl History {
     pub(super) fn end(&self) -> u64 {
         let count = if let Fault::Stalls(count) = self.fault { count } else { 1 };
 
-        self.begin + count * (self.length + BREATH) - BREATH
+        self.begin + count * (self.length + self.breath) - self.breath
     }
 
     fn is_away(&self, time: u64) -> bool {
-        (self.begin..self.end()).contains(&time) && (time - self.begin) % (self.length + BREATH) < self.length
+        let period = self.length + self.breath;
+
+        (self.begin..self.end()).contains(&time) && (time - self.begin) % period < self.length
+    }
+
+    /// Whether a Sentinel's ping can wait for 5 seconds, the shortest `down-after-milliseconds`. It can wait for two turns.
+    pub(super) fn may_seem_down(&self) -> bool {
+        let has_consecutive_turns = matches!(self.fault, Fault::Stalls(2..)) && self.breath == STEP;
+        let turns = if has_consecutive_turns { 2 } else { 1 };
+
+        self.deployment == Deployment::Sentinel && turns * (self.length + STEP) > 5_000
     }
 
     pub(super) fn is_running(&self, time: u64) -> bool {

@@ -80,9 +80,7 @@ impl<'a> OldPrimary<'a> {
         }
         if !self.history.is_running(time) {
             // A Sentinel demotes only a server that has not seemed down for 8 seconds, and checks that every 10.
-            let may_seem_down =
-                self.history.deployment == Deployment::Sentinel && self.history.length > 2_500;
-            let earliest = time + if may_seem_down { 19_000 } else { 2 * STEP };
+            let earliest = time + if self.history.may_seem_down() { 19_000 } else { 2 * STEP };
 
             self.demotion = self.demotion.map(|demotion| demotion.max(earliest));
             return;
