@@ -94,6 +94,7 @@ fn recurring_slow_commands_do_not_prolong_the_doubt_after_a_replica_has_died() {
     // A Sentinel keeps a younger connection.
     const OLD_CONNECTION: Duration = Duration::from_secs(15);
     const DOWN_AFTER: Duration = Duration::from_secs(5);
+    const SLOW_COMMAND: Duration = Duration::from_millis(3_900);
 
     on_every_server(|version| {
         let group = SentinelGroup::start(&Server::builder(version), DOWN_AFTER);
@@ -102,13 +103,16 @@ fn recurring_slow_commands_do_not_prolong_the_doubt_after_a_replica_has_died() {
         let token = hold(primary);
 
         group.servers[2].kill9();
-        stall(primary, Duration::from_millis(3_900));
+        stall(primary, SLOW_COMMAND);
         until_refusing(primary);
 
-        sleep(Duration::from_secs(7));
-        assert_eq!(renew_after_slow_command(&mut primary.connect(), 3), token);
+        eventually(LEASE, || {
+            sleep(Duration::from_secs(8));
+            primary.connect().run(RENEW);
 
-        until_granting(primary);
+            stall(primary, SLOW_COMMAND);
+            primary.info("lock_stopped") == "0"
+        });
         assert_eq!(primary.connect().run(RENEW).int(), token);
     });
 }
