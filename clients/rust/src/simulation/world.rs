@@ -160,8 +160,9 @@ impl World {
 
         self.heal();
         if is_random {
-            // A client that gives up its waits could starve by its own choice.
-            self.set_workload(Workload::Steady { hold: Duration::from_millis(500) });
+            // A client that gives up its waits could starve by its own choice. Over several nodes, one that asks again
+            // during its own release can starve the others.
+            self.set_workload(Workload::Yielding { hold: Duration::from_millis(500) });
         }
         self.run_for(length);
         self.record_totals();
