@@ -128,8 +128,13 @@ struct World {
 impl World {
     fn new(seed: u64, flaw: Option<Flaw>) -> Self {
         let is_alone = seed.is_multiple_of(4);
-        let machine =
-            Machine { has_synced_aof: seed.is_multiple_of(3), is_alone, flaw, ..Machine::default() };
+        let machine = Machine {
+            has_synced_aof: seed.is_multiple_of(3),
+            loads_diskless: seed.is_multiple_of(5),
+            is_alone,
+            flaw,
+            ..Machine::default()
+        };
         let servers = [true, false].map(|is_primary| Server::start(machine.clone(), is_primary, NOW));
         let mut world = Self {
             servers,
@@ -368,6 +373,14 @@ fn no_random_history_does_harm_or_has_a_needless_pause() {
         seeds(5_000).map(|seed| play(seed, None).unwrap_or_else(|steps| panic!("{seed}: {steps:?}")));
 
     assert!(histories.sum::<usize>() > 10_000, "too few histories have grants");
+}
+
+/// In these histories, the dump's copy of a renewed lease expires during the recovery, and the server then restarts again.
+#[test]
+fn a_lease_outlasts_the_expiry_of_its_older_copy() {
+    for seed in [1_741_666_474, 2_773_672_679, 3_107_310_043] {
+        assert_eq!(play(seed, None).err(), None, "{seed}");
+    }
 }
 
 #[test]
