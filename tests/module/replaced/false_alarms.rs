@@ -91,7 +91,7 @@ fn a_stall_pauses_nothing_while_the_only_replica_is_down() {
 /// A Sentinel reconnects if its ping has waited for half of its timeout, and that looks like a failover.
 #[test]
 fn recurring_slow_commands_do_not_prolong_the_doubt_after_a_replica_has_died() {
-    // A Sentinel keeps a younger connection.
+    // A Sentinel replaces a connection only if it is older than this.
     const OLD_CONNECTION: Duration = Duration::from_secs(15);
     const DOWN_AFTER: Duration = Duration::from_secs(5);
     const SLOW_COMMAND: Duration = Duration::from_millis(3_900);

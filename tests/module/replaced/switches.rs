@@ -86,7 +86,7 @@ fn a_primary_refuses_after_a_failover_that_slow_commands_have_caused() {
     });
 }
 
-/// The old primary counts on that, since it waits no longer for its demotion after such commands.
+/// The old primary does not restart its wait after one slow command. So the Sentinels must still demote it in time.
 #[test]
 fn single_slow_commands_do_not_postpone_the_demotion() {
     on_every_server(|version| {
