@@ -3,7 +3,7 @@
 use super::support::{crash, fail_over, pair, pause, until_entries, without_pings};
 use crate::hosting::full_memory::for_each;
 use crate::support::{TIMEOUT, info_number, pipeline, send_at_once};
-use redislock_testkit::{Builder, Fsync, Holder, Server, cmd, eventually, on_every_server, wait_in_sync};
+use redislock_testkit::{Builder, Fsync, Holder, Server, eventually, on_every_server, wait_in_sync};
 
 const LOCKS: usize = 2_000;
 
@@ -29,8 +29,12 @@ fn evict_before(server: &Server, command: &str) {
 fn assert_no_second_holder(server: &Server) {
     let mut client = server.connect();
 
+    // On a busy machine, the leases could expire during a round trip for each lock.
+    let requests: Vec<_> = (0..LOCKS).map(|number| format!("LOCK.ACQUIRE k{number} ben 30000")).collect();
+    send_at_once(&mut client, &requests);
+
     for number in 0..LOCKS {
-        let reply = cmd!(client, "LOCK.ACQUIRE", format!("k{number}"), "ben", 30_000);
+        let reply = client.read();
         assert!(
             reply.is_nil() || (reply.is_error() && reply.error_code() == "QUARANTINE"),
             "k{number}: {reply:?}"
