@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, to `lint`, to check
-# `links`, for one language, for `systemd`, for `all` other tests, for `make dist`, for `dist_test`, or to build `images`.
+# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for one language or all `languages`,
+# or for a target of make, such as `test` or `recipes`. Each purpose has a function `for_PURPOSE` below.
 # It needs root and the network only where something is missing. At a terminal it asks before it installs anything outside
 # the checkout.
 # On macOS it knows the first two purposes, and must run in the bash 3.2 of that system.
@@ -71,8 +71,6 @@ for_java() { :; }
 for_go() { :; }
 
 for_php() {
-    for_python
-
     local package
     for package in php-cli php-redis php-predis php-laravel-framework php-symfony-lock phpunit php-xml php-zip php-fpm \
         php-symfony-framework-bundle php-symfony-yaml libfcgi-bin composer php-codesniffer openssl; do
@@ -80,27 +78,51 @@ for_php() {
     done
 }
 
-for_packages() {
+# The setup gets actionlint without Debian.
+for_workflows() { :; }
+
+# libFuzzer is written in C++.
+for_fuzz() {
+    has c++ || echo g++
+}
+
+for_valgrind() {
+    has valgrind || echo valgrind
+}
+
+for_operations() {
+    [[ -x /usr/sbin/haproxy ]] || echo haproxy
+}
+
+for_recipes() {
+    for_operations
+    ruby -e 'require "redis"' 2>/dev/null || echo ruby ruby-redis
+    [[ -x /usr/sbin/mariadbd ]] || echo mariadb-server-core
+}
+
+for_monitoring() { :; }
+
+for_containers() {
+    has buildah || echo buildah
+    has busybox || echo busybox
+    has ip || echo iproute2
+    has iptables || echo iptables
+}
+
+for_package() {
     ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
-    for_python
-    for_node
 }
 
 for_dist() {
-    for_packages
     has x86_64-linux-gnu-strip || echo binutils-x86-64-linux-gnu
     has aarch64-linux-gnu-strip || echo binutils-aarch64-linux-gnu
 }
 
-# The tests of other processors, of the images and of the Kubernetes manifests.
 for_platforms() {
     has qemu-aarch64 && has qemu-x86_64 || echo qemu-user
-    has buildah || echo buildah
-    has busybox || echo busybox
 }
 
 for_dist_test() {
-    for_platforms
     has mmdebstrap || echo mmdebstrap
 }
 
@@ -110,25 +132,22 @@ for_images() {
 }
 
 for_systemd() {
-    for_python
-    has dpkg-shlibdeps || echo dpkg-dev
     has mmdebstrap || echo mmdebstrap
     has ip || echo iproute2
 }
 
-for_all() {
-    has git || echo git
-    has c++ || echo g++
-    has valgrind || echo valgrind
-    for_packages
-    for_platforms
-    for_php
-    ruby -e 'require "redis"' 2>/dev/null || echo ruby ruby-redis
-    [[ -x /usr/sbin/mariadbd ]] || echo mariadb-server-core
-    [[ -x /usr/sbin/haproxy ]] || echo haproxy
-    has ip || echo iproute2
-    has iptables || echo iptables
-    [[ ${THOROUGH:-} != yes ]] || for_systemd
+# Prints a purpose, and the others that it needs.
+with_its_needs() { # PURPOSE
+    case $1 in
+    languages) echo python node java go php ;;
+    recipes) echo recipes test python node java go php ;;
+    operations | monitoring | containers) echo "$1" test python ;;
+    php | platforms) echo "$1" python ;;
+    systemd) echo systemd package python ;;
+    dist) echo dist package python node java ;;
+    dist_test) echo dist_test platforms containers ;;
+    *) echo "$1" ;;
+    esac
 }
 
 check_python() {
@@ -225,27 +244,18 @@ if [[ $(uname) == Darwin ]]; then
     exit
 fi
 
-read -ra missing < <(for purpose; do "for_$purpose"; done | xargs)
+read -ra purposes < <(for purpose; do with_its_needs "$purpose"; done | xargs -n 1 | sort -u | xargs)
+read -ra missing < <(for purpose in "${purposes[@]}"; do "for_$purpose"; done | xargs)
 [[ ${#missing[@]} == 0 ]] || install "${missing[@]}"
-for purpose; do
+
+for purpose in "${purposes[@]}"; do
     case $purpose in
     lint) get_linters ;;
     links) get_lychee ;;
+    workflows) get_actionlint ;;
     node) get_node ;;
-    python | php | systemd) check_python ;;
+    python) check_python ;;
     java) check_java ;;
     go) check_go ;;
-    dist)
-        check_python
-        check_java
-        get_node
-        ;;
-    all)
-        check_python
-        check_java
-        check_go
-        get_node
-        get_actionlint
-        ;;
     esac
 done

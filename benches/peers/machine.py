@@ -78,6 +78,7 @@ VERSIONS: dict[str, Callable[[], dict[str, str]]] = {
     },
     "delay": dict,
     "growth": dict,
+    "valgrind": dict,
 }
 
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Brings the contestants, measures the tables that are named (all by default), and writes docs/benchmarks.md.
-# All that it brings stays below the target folder.
+# It installs PHP and valgrind if a table needs them. All else that it brings stays below the target folder.
 #   REDISLOCK_MODULE   the module
 #   REDISLOCK_SERVERS  the first of them is measured; the tables with DELEX need Redis 8.4 or later
 #   ROUNDS (1)         multiplies the number of turns, batches and runs, and so the time
@@ -15,6 +15,7 @@ export PACKAGES=$target/peers REDISLOCK_MODULE
 
 # The package finds itself by its name there, and the others beside it.
 bring_node() (
+    scripts/setup.sh node
     mkdir -p "$PACKAGES/node"
     rm -rf "$PACKAGES/node/src"
     cp -r clients/node/{package.json,package-lock.json,.npmrc,tsconfig.json,src} "$PACKAGES/node"
@@ -23,12 +24,19 @@ bring_node() (
     npm run --silent build
 )
 
-bring_go() { go build -C benches/peers/go -o "$PACKAGES/go/locks" .; }
+bring_go() {
+    scripts/setup.sh go
+    go build -C benches/peers/go -o "$PACKAGES/go/locks" .
+}
 
-bring_java() { benches/peers/java/build.sh >/dev/null; }
+bring_java() {
+    scripts/setup.sh java
+    benches/peers/java/build.sh >/dev/null
+}
 
-# PHP and its libraries are those that scripts/setup.sh installs.
-bring_php() { php -r 'require "Illuminate/autoload.php"; new Redis();'; }
+bring_php() { scripts/setup.sh php; }
+
+bring_valgrind() { scripts/setup.sh valgrind; }
 
 bring_debian() {
     local debian=$PACKAGES/debian postgres package

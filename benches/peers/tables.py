@@ -189,12 +189,12 @@ def output_of(*command: str | Path) -> str:
 # They are measured in this order.
 TABLES = {
     "server": Measurement(server_cost.processor_time, []),
-    "instructions": Measurement(server_cost.instructions, []),
+    "instructions": Measurement(server_cost.instructions, ["valgrind"]),
     "renewals": Measurement(server_cost.older_renewals, []),
     "many-locks": Measurement(server_cost.beside_many_locks, []),
     "replicas-cost": Measurement(replicas_cost, []),
     "memory": Measurement(memory, []),
-    "expiry": Measurement(expiry, []),
+    "expiry": Measurement(expiry, ["valgrind"]),
     "redlock": Measurement(redlock, ["rust", "node", "delay"]),
     **{name: Measurement(partial(uncontended, name), [runtime_of(name)]) for name in LIBRARIES},
     **{f"{name}-workers": Measurement(partial(free_locks_of_workers, name), [runtime_of(name)]) for name in LIBRARIES},
@@ -217,5 +217,5 @@ TABLES = {
     "postgres": Measurement(partial(other, "PostgreSQL", postgres), ["python", "debian"]),
     "etcd": Measurement(partial(other, "etcd", etcd, *SYNCED), ["python", "debian"]),
     "commands": Measurement(commands, ["rust"]),
-    "growth": Measurement(growth, ["growth"]),
+    "growth": Measurement(growth, ["growth", "valgrind"]),
 }

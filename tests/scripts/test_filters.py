@@ -10,7 +10,7 @@ def output_of(*command: str) -> str:
 
 
 def test_each_filter_of_the_makefile_matches_a_test() -> None:
-    filters = output_of("make", "--silent", "--eval=filters:; echo $(HEAVY) $(SLOW)", "filters").split()
+    filters = output_of("make", "--silent", "--eval=filters:; echo $(SLOW)", "filters").split()
     tests = output_of("cargo", "test", "--workspace", "--tests", "--quiet", "--", "--list")
 
     assert filters

@@ -76,6 +76,32 @@ def test_make_test_needs_no_other_language(tmp_path: Path) -> None:
     assert machine.calls.read_text().endswith("--no-install-recommends redis-tools procps openssl\n")
 
 
+@pytest.mark.parametrize(
+    ("goal", "wanted"),
+    [
+        ("bench TABLES=server", set()),
+        ("python", set()),
+        ("clients LANGUAGES=go", set()),
+        ("script-tests", set()),
+        ("lint-languages", {"php-cli"}),
+        ("containers", {"buildah"}),
+        ("platforms", {"qemu-user"}),
+        ("test-all PARTS=builds", set()),
+        ("test-all", {"php-cli", "buildah"}),
+    ],
+)
+def test_a_target_installs_only_what_it_needs(tmp_path: Path, goal: str, wanted: set[str]) -> None:
+    machine = Machine(tmp_path)
+    make = [shutil.which("make") or "make", "--old-file=debug", "--old-file=servers", *goal.split()]
+
+    # The installers do nothing, so the setup then stops at the missing Python or Go.
+    subprocess.run(make, cwd=ROOT, env=machine.environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=300)
+    installed = set(machine.calls.read_text().split())
+
+    assert "python3-venv" in installed
+    assert installed & {"php-cli", "buildah", "qemu-user", "valgrind"} == wanted
+
+
 @pytest.mark.parametrize("name", ["redis-server", "valkey-server"])
 def test_a_server_on_the_path_is_used_if_none_can_be_fetched(tmp_path: Path, name: str) -> None:
     machine = Machine(tmp_path)

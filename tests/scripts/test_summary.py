@@ -12,15 +12,14 @@ from kit.paths import ROOT
 FILES = {
     "Cargo.toml": 'package = { name = "sample", edition = "2024" }\n',
     "src/lib.rs": "/// ```\n/// ```\npub fn documented() {}\n#[test] fn unit_passes() {}",
-    "tests/other.rs": "#[test] fn other_passes() {} #[test] fn heavy_passes() {}",
+    "tests/other.rs": "#[test] fn other_passes() {} #[test] fn another_passes() {}",
     "tests/module.rs": """
         #[test] fn module_passes() {}
-        #[test] fn heavy_passes() {}
+        #[test] fn another_passes() {}
         mod cluster { #[test] #[ignore] fn fails() { panic!("    an indented message") } }
         #[test] #[ignore] fn aborts() { std::process::abort() }
     """,
 }
-SUITES = ["OTHER_TESTS=other", "HEAVY=heavy_"]
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +39,7 @@ def make(package: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     environment = {name: value for name, value in os.environ.items() if name not in inherited}
 
     workspace = f"WORKSPACE=--manifest-path {package}/Cargo.toml --target-dir {package}/target"
-    command = ["make", "--old-file=setup", "--old-file=debug", workspace, *SUITES, *arguments]
+    command = ["make", "--old-file=setup", "--old-file=debug", workspace, "OTHER_TESTS=other", *arguments]
     return subprocess.run(
         command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600
     )
@@ -59,13 +58,16 @@ def test_a_passing_run_has_no_warning_and_no_line_for_each_test(package: Path) -
     assert "_passes" not in run.stdout
 
 
-def test_heavy_tests_run_after_all_light_ones_even_if_those_fail(package: Path) -> None:
-    run = make(package, "--jobs=3", "--keep-going", "integration", "SKIP=--include-ignored --skip=aborts")
+def test_the_other_suites_run_even_if_the_module_fails(package: Path) -> None:
+    run = make(package, "integration", "SKIP=--include-ignored --skip=aborts")
     results = re.findall(r"^[a-z-]+: \d+ passed, \d+ failed$", run.stdout, re.MULTILINE)
 
     assert run.returncode != 0
-    assert "module: 1 passed, 1 failed" in results[:-2]
-    assert results[-2:] == ["module: 1 passed, 0 failed", "rust-clients: 1 passed, 0 failed"]
+    assert results == [
+        "module: 2 passed, 1 failed",
+        "rust-clients: 2 passed, 0 failed",
+        "rust-clients: 1 passed, 0 failed",
+    ]
 
 
 def test_a_failure_is_shown_with_a_command_that_repeats_it(package: Path) -> None:
