@@ -18,12 +18,14 @@ def test_the_alerts_fire_when_they_should() -> None:
     subprocess.run(["promtool", "test", "rules", "tests/monitoring/alerts.test.yml"], cwd=ROOT, check=True)
 
 
-def test_the_manual_lists_each_alert_with_its_severity() -> None:
-    defined = re.findall(r"- alert: (\w+).*?severity: (\w+)", RULES, re.DOTALL)
-    listed = re.findall(r"^\| `(Redislock\w+)` \| (\w+) \|", (ROOT / "docs/operate.md").read_text(), re.MULTILINE)
+def test_the_manual_says_where_to_send_each_alert() -> None:
+    alerts = re.findall(r"- alert: (\w+)", RULES)
+    severities = re.findall(r"^ +severity: (\w+)$", RULES, re.MULTILINE)
+    advice = (ROOT / "docs/operate.md").read_text().partition("### Which alerts should page you?")[2].split("\n\n")[1]
 
-    assert defined
-    assert sorted(listed) == sorted(defined)
+    assert alerts
+    assert len(severities) == len(alerts)
+    assert set(re.findall(r"`(\w+)`", advice)) == set(severities)
 
 
 def test_standbys_alone_are_no_long_wait_once_the_rule_has_their_number(tmp_path: Path) -> None:
