@@ -55,7 +55,7 @@ impl Job {
         let (server, folder) = (server(), new_folder());
         let redislock = env!("CARGO_BIN_EXE_redislock");
         let call = format!(
-            "exec {caller} '{redislock}' -u {} --node-timeout 5s exec -k k {arguments}",
+            "exec {caller} '{redislock}' -u {} --node-timeout 5s exec -k k {arguments} 2>stderr",
             server.url()
         );
 
@@ -134,7 +134,10 @@ impl Drop for Job {
     fn drop(&mut self) {
         let _ = fs::remove_file(self.folder.path().join("counter"));
 
-        if !std::thread::panicking() {
+        if std::thread::panicking() {
+            let stderr = fs::read(self.folder.path().join("stderr")).unwrap_or_default();
+            eprintln!("the job's standard error:\n{}", text(&stderr));
+        } else {
             self.leader.wait().unwrap();
         }
     }
