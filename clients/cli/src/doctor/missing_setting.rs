@@ -114,8 +114,7 @@ fn how_to_add_setting(server: &Facts) -> String {
     }
     if needs_quarantine_time(server) {
         sentences.push(format!(
-            "With your max-ttl, the module then also needs quarantine-time: {DEFAULT_MS} for short pauses, or your longest \
-             TTL for the full guarantee."
+            "With your max-ttl, the module then also needs quarantine-time. Set it to {DEFAULT_MS}."
         ));
     }
 
