@@ -3,7 +3,7 @@
 Put the folder `tests` on `PYTHONPATH` to import it.
 
 - `server` starts servers, and `resp` talks to them. `aio` offers both to asyncio programs.
-- `group` starts a primary with its replicas and Sentinels.
+- `group` starts a primary with its replicas and Sentinels, and `cluster` a cluster.
 - `haproxy` starts a real HAProxy.
 - `partition` cuts a server off from its group, but not from its clients.
 - `polling` asks a server that may be down.

@@ -1,4 +1,4 @@
-"""The permissions that docs/access.md gives to the CLI, and to applications on the Sentinels.
+"""The permissions that docs/access.md gives to the CLI, under Sentinel and in a cluster, and to users of Sentinels.
 
 tests/clients/permissions.py takes the client libraries through a failover with the same users.
 """
@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from kit.cluster import start_cluster
 from kit.paths import TOOL, VERSIONS
 from kit.resp import Connection, ServerError
 from kit.server import Server
@@ -18,10 +19,13 @@ from kit.users import User, printed_permissions, printed_user
 from kit.waiting import until
 
 KEY = "lock:report"
+# The slot of the first key is in the lower half, and that of the second in the upper half.
+KEYS_OF_SHARDS = ["lock:{b}", "lock:{a}"]
 LONG = 600_000
 # In seconds. Only a program that hangs needs that long.
 TIMEOUT = 120
 SENTINEL_ADMIN = User("default", "a-sentinel-password", "requirepass a-sentinel-password")
+DOCTOR = User("doctor", "secret", "")
 
 
 def log_in(server: Server, user: User) -> closing[Connection]:
@@ -184,39 +188,129 @@ def test_an_application_cannot_listen_for_a_new_password(group: Group) -> None:
         assert application.call("SUBSCRIBE", "+switch-master") == ["subscribe", "+switch-master", 1]
 
 
+def assert_the_operator_inspects_and_breaks(url: str, primary: Server, key: str) -> None:
+    """Runs each subcommand that the manual gives to `operator`, on a lock of this primary."""
+    primary.call("LOCK.ACQUIRE", key, "anna", LONG)
+
+    with closing(Connection(primary.port)) as waiter:
+        waiter.send("LOCK.ACQUIRE", key, "ben", LONG, "WAIT", 0)
+        until(lambda: primary.call("LOCK.WAITERS", key), "ben waits")
+
+        assert "anna" in output_of(start_cli(url, "info", key))
+        assert "ben" in output_of(start_cli(url, "waiters", key))
+        assert key in output_of(start_cli(url, "list"))
+        assert key in output_of(start_cli(url, "list", "--owner", "ben"))
+        assert key in output_of(start_cli(url, "top", "--once"))
+
+        assert "1 requests withdrawn" in output_of(start_cli(url, "break", "--owner", "ben", "--yes"))
+        assert not primary.call("LOCK.WAITERS", key)
+
+    output_of(start_cli(url, "break", key, "--owner", "anna"))
+    assert primary.call("EXISTS", key) == 0
+    assert "free" in output_of(start_cli(url, "info", key))
+
+
 def test_an_operator_inspects_and_breaks_a_lock(group: Group) -> None:
     url = group.url(printed_user("operator"), printed_user("finder"))
-    group.primary.call("LOCK.ACQUIRE", KEY, "anna", LONG)
 
-    with closing(Connection(group.primary.port)) as waiter:
-        waiter.send("LOCK.ACQUIRE", KEY, "ben", LONG, "WAIT", 0)
-        until(lambda: group.primary.call("LOCK.WAITERS", KEY), "ben waits")
+    assert_the_operator_inspects_and_breaks(url, group.primary, KEY)
 
-        assert "anna" in output_of(start_cli(url, "info", KEY))
-        assert "ben" in output_of(start_cli(url, "waiters", KEY))
-        assert KEY in output_of(start_cli(url, "list"))
-
-    until(lambda: not group.primary.call("LOCK.WAITERS", KEY), "ben has left")
-    output_of(start_cli(url, "break", KEY, "--owner", "anna"))
-
-    assert group.primary.call("EXISTS", KEY) == 0
     assert refusals_in(group.primary.call("ACL", "LOG")) == set()
+    assert refusals_in(group.administer("ACL", "LOG")) == set()
+
+
+def doctors_permissions() -> list[str]:
+    return printed_permissions("`doctor`") + printed_permissions("`doctor`, to try a request (optional)")
 
 
 def test_the_doctor_is_refused_nothing(group: Group) -> None:
-    on_servers = printed_permissions("`doctor`") + printed_permissions("`doctor`, to try a request (optional)")
-    doctor = User("doctor", "secret", "")
-    setuser = ("ACL", "SETUSER", doctor.name, "on", f">{doctor.password}")
+    setuser = ("ACL", "SETUSER", DOCTOR.name, "on", f">{DOCTOR.password}")
 
     for server in (group.primary, group.replica):
-        server.call(*setuser, *on_servers)
+        server.call(*setuser, *doctors_permissions())
     group.administer(*setuser, *printed_permissions("`doctor`, on the Sentinels"))
 
     # This group has findings, since it is not the recommended setup.
     for options in ([], ["--probe"]):
-        output_of(start_cli(group.url(doctor, doctor), "doctor", *options), statuses=(0, 1))
+        output_of(start_cli(group.url(DOCTOR, DOCTOR), "doctor", *options), statuses=(0, 1))
 
     assert group.primary.info()["lock_last_fence"] != "0", "the probe has taken no lock"
     for server in (group.primary, group.replica):
         assert refusals_in(server.call("ACL", "LOG")) == set()
     assert refusals_in(group.administer("ACL", "LOG")) == set()
+
+
+@dataclass
+class Cluster:
+    """Two primaries and a replica, with the users `orders` and `operator`."""
+
+    nodes: list[Server]
+
+    def url(self, user: User) -> str:
+        return f"redis-cluster://{user.login}@{self.nodes[0].address}"
+
+    def allow(self, user: User, *rules: str) -> None:
+        for node in self.nodes:
+            node.call("ACL", "SETUSER", user.name, "on", f">{user.password}", *rules)
+
+    def refusals(self) -> set[str]:
+        return {refusal for node in self.nodes for refusal in refusals_in(node.call("ACL", "LOG"))}
+
+
+@pytest.fixture(params=VERSIONS)
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    users = f"{printed_user('orders').line}\n{printed_user('operator').line}"
+
+    with ExitStack() as servers:
+        yield Cluster(start_cluster(servers, request.param, users))
+
+
+def test_an_operator_inspects_and_breaks_locks_in_each_shard(cluster: Cluster) -> None:
+    for primary, key in zip(cluster.nodes[:2], KEYS_OF_SHARDS, strict=True):
+        assert_the_operator_inspects_and_breaks(cluster.url(printed_user("operator")), primary, key)
+
+    assert cluster.refusals() == set()
+
+
+def test_an_operator_breaks_a_lock_whose_slot_is_moving(cluster: Cluster) -> None:
+    source, target, _ = cluster.nodes
+    key = KEYS_OF_SHARDS[0]
+    slot = source.call("CLUSTER", "KEYSLOT", key)
+
+    source.call("LOCK.ACQUIRE", key, "anna", LONG)
+    target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.call("CLUSTER", "MYID"))
+    source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target.call("CLUSTER", "MYID"))
+    source.call("MIGRATE", target.host, target.port, key, 0, LONG)
+
+    url = cluster.url(printed_user("operator"))
+    assert "anna" in output_of(start_cli(url, "info", key))
+    assert key in output_of(start_cli(url, "list"))
+    output_of(start_cli(url, "break", key, "--owner", "anna"))
+
+    assert target.call("DBSIZE") == 0
+    assert cluster.refusals() == set()
+
+
+def test_the_cli_takes_locks_in_each_shard(cluster: Cluster) -> None:
+    orders = printed_user("orders")
+    cluster.allow(orders, *printed_permissions("a cluster"))
+    url = cluster.url(orders)
+
+    for key in KEYS_OF_SHARDS:
+        assert "served" in output_of(start_cli(url, "exec", "--key", key, "echo", "served"))
+
+        for step in (["acquire", "--ttl", "10m"], ["renew", "--ttl", "1h"], ["release"]):
+            output_of(start_cli(url, *step, "--key", key, "--owner", "anna"))
+
+    assert cluster.refusals() == set()
+
+
+def test_the_doctor_is_refused_nothing_in_a_cluster(cluster: Cluster) -> None:
+    cluster.allow(DOCTOR, *doctors_permissions())
+
+    # This cluster has findings, since it is not the recommended setup.
+    output_of(start_cli(cluster.url(DOCTOR), "doctor"), statuses=(1,))
+    output_of(start_cli(cluster.url(DOCTOR), "doctor", "--probe"))
+
+    assert all(primary.info()["lock_last_fence"] != "0" for primary in cluster.nodes[:2]), "the probe has taken no lock"
+    assert cluster.refusals() == set()

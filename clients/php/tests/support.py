@@ -1,6 +1,5 @@
 """PHP processes, and groups of servers."""
 
-import itertools
 import json
 import re
 import select
@@ -87,19 +86,6 @@ def start_group(stack: ExitStack, replicas: int) -> list[Server]:
 
     end_quarantine(primary, replicas)
     return [primary, *others]
-
-
-def form_cluster(first: Server, second: Server, *others: Server) -> None:
-    members = [first, second, *others]
-    first.call("CLUSTER", "ADDSLOTS", *range(8192))
-    second.call("CLUSTER", "ADDSLOTS", *range(8192, 16384))
-
-    for epoch, member in enumerate(reversed(members), 1):
-        member.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
-    for member, peer in itertools.combinations(members, 2):
-        member.call("CLUSTER", "MEET", peer.host, peer.port)
-
-    until(lambda: all("state:ok" in each.call("CLUSTER", "INFO") for each in members), pause=0.2)
 
 
 def end_quarantine(primary: Server, replicas: int) -> None:

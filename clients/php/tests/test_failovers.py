@@ -6,9 +6,10 @@ import signal
 from contextlib import ExitStack, suppress
 
 import pytest
-from support import LIBRARIES, Worker, address_of, end_quarantine, form_cluster, readme_block, refusal, start_group
+from support import LIBRARIES, Worker, address_of, end_quarantine, readme_block, refusal, start_group
 from versions import with_each_php_and_predis
 
+from kit.cluster import form_cluster
 from kit.resp import ServerError
 from kit.server import Server
 from kit.waiting import until
