@@ -10,6 +10,7 @@ use Illuminate\Console\Scheduling\Schedule;
 use Illuminate\Console\Scheduling\SchedulingMutex;
 use Illuminate\Support\Facades\Cache;
 use Redislock\Laravel\ServiceProvider;
+use Redislock\ServerError;
 
 /** The mutexes behind `onOneServer` and `withoutOverlapping`. */
 final class LaravelSchedulerTest extends LaravelTestCase
@@ -47,6 +48,28 @@ final class LaravelSchedulerTest extends LaravelTestCase
 
         $this->assertTrue($task->mutex->exists($task));
         $this->assertFalse(Cache::lock($task->mutexName())->isLocked());
+    }
+
+    public function testTheTasksOfARunShareOneLimitForTheirWaits(): void
+    {
+        $this->boot();
+
+        // The server crashes again during the first task's wait. Each quarantine alone would end within a minute.
+        $replies = ['QUARANTINE 600', 'QUARANTINE 59500', 'QUARANTINE 59501'];
+        $request = function () use (&$replies): bool {
+            return $replies === [] ? true : throw new ServerError(array_shift($replies));
+        };
+
+        foreach (['QUARANTINE 59500', 'QUARANTINE 59501'] as $expected) {
+            try {
+                Cache::getStore()->afterQuarantine($request);
+                $this->fail('the task has waited beyond the limit');
+            } catch (ServerError $error) {
+                $this->assertSame($expected, $error->getMessage());
+            }
+        }
+
+        $this->assertTrue(Cache::getStore()->locks()->sharedConnection()->retriesInQuarantine);
     }
 
     public function testTheApplicationsOwnMutexStays(): void

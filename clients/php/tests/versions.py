@@ -31,4 +31,6 @@ with_recent_libraries = pytest.mark.parametrize("php", DOWNLOADED[-1:], ids=name
 with_symfony_7 = pytest.mark.parametrize("php", AFTER_TRIXIE[-1:], ids=name_of)
 # For quick tests that need only predis. Even without THOROUGH, they also get this machine's PHP.
 with_each_php_and_predis = pytest.mark.parametrize("php", ["php", *PROGRAMS], ids=name_of)
+# Even without THOROUGH, this includes this machine's PHP, which has the oldest Laravel.
+with_each_laravel = pytest.mark.parametrize("php", ["php", *DOWNLOADED], ids=name_of)
 with_each_library = pytest.mark.parametrize("library", LIBRARIES)
