@@ -2,7 +2,8 @@
 # Read "Charts and operators" in docs/containers.md first.
 commonConfiguration: |-
   loadmodule /modules/libredislock.so replicas 2
-  # The chart's default. If your servers have data, keep the value that they have now, or they start empty.
+  # The chart's default, which any commonConfiguration replaces. If your servers have data, keep the value that they
+  # have now, or they start empty.
   appendonly yes
   save ""
   tcp-keepalive 10
@@ -18,6 +19,9 @@ sentinel:
   downAfterMilliseconds: 5000
   failoverTimeout: 4000
   parallelSyncs: 2
+  # A replica answers PING during its full sync. Without this check, an update would stop the next pod meanwhile, so the
+  # primary would lose its majority, and holders their locks. Charts before 23.1.0 ignore this value.
+  replicaSyncCheck: true
 replica:
   replicaCount: 3 # With Sentinel, this number includes the primary.
   podAntiAffinityPreset: hard

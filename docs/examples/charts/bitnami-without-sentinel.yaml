@@ -2,7 +2,8 @@
 # Read "Charts and operators" in docs/containers.md first.
 commonConfiguration: |-
   loadmodule /modules/libredislock.so quarantine yes quarantine-time 30000
-  # The chart's default. If your servers have data, keep the value that they have now, or they start empty.
+  # The chart's default, which any commonConfiguration replaces. If your servers have data, keep the value that they
+  # have now, or they start empty.
   appendonly yes
   appendfsync always
   save ""

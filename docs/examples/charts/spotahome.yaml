@@ -1,5 +1,6 @@
 # Resources for Spotahome's Redis operator 3.3.0. Clients know the group as `mymaster`.
 # Read "Charts and operators" in docs/containers.md first.
+# The CRD in the operator's chart lacks `customReadinessProbe`. Replace it with the one in the operator's folder `manifests`.
 apiVersion: databases.spotahome.com/v1
 kind: RedisFailover
 metadata: {name: locks}
@@ -18,6 +19,18 @@ spec:
       --appendonly, "yes",
       --tcp-keepalive, "10", --repl-diskless-sync, "yes", --repl-diskless-sync-delay, "0",
     ]
+    # The operator's own probe accepts a replica whose full sync has not begun yet. A drain could then evict the next pod,
+    # so the primary would lose its majority, and holders their locks.
+    customReadinessProbe:
+      initialDelaySeconds: 30
+      timeoutSeconds: 5
+      exec:
+        command:
+          - sh
+          - -c
+          - |
+            [ -z "$REDIS_PASSWORD" ] || export REDISCLI_AUTH="$REDIS_PASSWORD"
+            redis-cli INFO replication | grep -q -e ^role:master -e ^master_link_status:up
     shutdownConfigMap: locks-stop-hook
     terminationGracePeriod: 60
     storage:
