@@ -54,7 +54,8 @@ make_archive() { # PLATFORM
 
     build_module "$1" "$folder"
     build_tool "$1" "$folder"
-    cp redis.conf.example packaging/{stop-hook.sh,ready-probe.sh,start-wait.sh,systemd.conf} CHANGELOG.md LICENSE-{MIT,APACHE} "$folder/"
+    cp redis.conf.example src/ffi/redislock.h CHANGELOG.md LICENSE-{MIT,APACHE} "$folder/"
+    cp packaging/{stop-hook.sh,ready-probe.sh,start-wait.sh,systemd.conf,systemd-cluster.conf} "$folder/"
     cp monitoring/{redislock.lua,alerts.yml,dashboard.json} "$folder/"
     write_licenses >"$folder/LICENSE-LIBRARIES"
 

@@ -118,6 +118,20 @@ def test_the_configuration_comes_on_standard_input(container: Container) -> None
     assert_loads_once(container, command, max_ttl=5000)
 
 
+def test_the_delayed_command_of_a_cluster_node_starts_the_server(container: Container) -> None:
+    [block] = re.findall(
+        r"# The command of a cluster node\n(.*?)```", (ROOT / "docs/containers.md").read_text(), re.DOTALL
+    )
+    [delay] = re.findall(r"^RestartSec=(\d+)$", (ROOT / "packaging/systemd-cluster.conf").read_text(), re.MULTILINE)
+    *shell, script = yaml.safe_load(block)["command"]
+    assert script.startswith(f"sleep {delay} && ")
+
+    with container.started([*container.entrypoint, *shell, script.replace(f"sleep {delay}", "sleep 0")]):
+        assert container.modules().count("lock") == 1
+
+    assert {file.stat().st_uid for file in (container.root / "data").iterdir()} == {SERVER_USER}
+
+
 def test_the_module_can_be_left_out(container: Container) -> None:
     with container.started(["env", "REDISLOCK_AUTOLOAD=no", *container.entrypoint, *container.default_arguments]):
         assert "bundled" in container.modules()

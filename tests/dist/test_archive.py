@@ -10,14 +10,15 @@ from kit.paths import ROOT
 
 FOLDER = MODULE.parent
 TOOL = FOLDER / "redislock"
+DROP_INS = {"systemd.conf", "systemd-cluster.conf"}
 MONITORING = {file.name for file in (ROOT / "monitoring").iterdir()}
 
 
 def test_it_has_these_files() -> None:
     programs = {"libredislock.so", "redislock", "stop-hook.sh", "ready-probe.sh", "start-wait.sh"}
-    texts = {"redis.conf.example", "systemd.conf", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSE-LIBRARIES"}
+    texts = {"redis.conf.example", "redislock.h", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSE-LIBRARIES"}
 
-    assert {file.name for file in FOLDER.iterdir()} == programs | texts | MONITORING
+    assert {file.name for file in FOLDER.iterdir()} == programs | texts | DROP_INS | MONITORING
     assert {file.name for file in FOLDER.iterdir() if os.access(file, os.X_OK)} == programs
     for library in ["\nredis-module ", "\ntokio ", "\nmusl:", "\nlibunwind:"]:
         assert library in (FOLDER / "LICENSE-LIBRARIES").read_text()
@@ -30,7 +31,8 @@ def test_the_manual_installs_its_scripts_and_monitoring_files(tmp_path: Path) ->
     output("sh", "-ec", "\n".join(commands).replace(" /usr/", f" {tmp_path}/"), cwd=FOLDER)
 
     installed = {file.name for file in (tmp_path / "share/redislock").iterdir()}
-    assert installed == {"stop-hook.sh", "ready-probe.sh", "start-wait.sh", "systemd.conf"} | MONITORING
+    assert installed == {"stop-hook.sh", "ready-probe.sh", "start-wait.sh"} | DROP_INS | MONITORING
+    assert (tmp_path / "local/include/redislock.h").read_text() == (ROOT / "src/ffi/redislock.h").read_text()
 
 
 def test_the_tool_needs_no_library() -> None:

@@ -80,10 +80,11 @@ async def take_step_2(deployment: Deployment) -> None:
     deployment.module = line.removeprefix("loadmodule ")
 
     if not isinstance(deployment, SingleServer):
-        preparation = "Prepare a cluster node" if isinstance(deployment, Cluster) else "Prepare a server with replicas"
-
         for server in deployment.servers:
-            await send(server, preparation)
+            await send(server, "Prepare a server with replicas")
+            if isinstance(deployment, Cluster):
+                await send(server, "Prepare a cluster node")
+
             assert await server.ask("CONFIG", "GET", "repl-diskless-sync") == ["repl-diskless-sync", "yes"]
 
     if deployment.site.server in OLD_SERVERS:

@@ -31,6 +31,11 @@ def files_in(folder: Path) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file()]
 
 
+def unit_settings(file: Path) -> dict[str, str]:
+    """The last value of each setting in a file for systemd."""
+    return dict(re.findall(r"^(\w+)=(.*)", file.read_text(), re.MULTILINE))
+
+
 @pytest.mark.parametrize("umask", [0o022, 0o027, 0o077], ids=oct)
 def test_all_users_can_read_the_installation_under_any_umask(home: Path, umask: int) -> None:
     prefix = home / "prefix"
@@ -51,13 +56,27 @@ def test_the_installed_configuration_files_name_the_prefix(home: Path, name: str
     with Server(version, config=(shared / "redis.conf").read_text(), module=None) as server:
         assert server.call("LOCK.ACQUIRE", "order", "anna", 30_000) > 0
 
-    drop_in = dict(re.findall(r"^(\w+)=(.*)", (shared / "systemd.conf").read_text(), re.MULTILINE))
-    assert f"{shared}/start-wait.sh" in shlex.split(drop_in["ExecStart"])
-    assert shlex.split(drop_in["ExecStop"]) == [f"-{shared}/stop-hook.sh"]
-    assert shlex.split(drop_in["ExecPaths"]) == ["/usr/bin", f"-{shared}"]
+    assert f"{shared}/start-wait.sh" in shlex.split(unit_settings(shared / "systemd.conf")["ExecStart"])
+    for drop_in in map(unit_settings, [shared / "systemd.conf", shared / "systemd-cluster.conf"]):
+        assert shlex.split(drop_in["ExecStop"]) == [f"-{shared}/stop-hook.sh"]
+        assert shlex.split(drop_in["ExecPaths"]) == ["/usr/bin", f"-{shared}"]
 
     make(home, "uninstall", f"PREFIX={prefix}")
     assert files_in(prefix) == []
+
+
+def test_a_c_program_learns_the_type_of_a_lock_from_the_installed_header(home: Path) -> None:
+    prefix = home / "prefix"
+    make(home, "install", f"PREFIX={prefix}")
+
+    source = home / "print_type.c"
+    source.write_text("#include <redislock.h>\n#include <stdio.h>\nint main(void) { puts(REDISLOCK_TYPE); }\n")
+    subprocess.run(["cc", "-I", prefix / "include", "-o", home / "print_type", source], check=True)
+    printed = subprocess.check_output([home / "print_type"], text=True)
+
+    with Server() as server:
+        server.call("LOCK.ACQUIRE", "order", "anna", 600_000)
+        assert server.call("TYPE", "order") == printed.strip()
 
 
 def test_destdir_may_have_a_space_and_is_not_written_into_the_files(home: Path) -> None:

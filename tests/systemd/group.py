@@ -12,7 +12,8 @@ from kit.waiting import until
 
 SERVER = 6379
 SENTINEL = 26379
-PASSWORDS = {SERVER: "a-long-password", SENTINEL: "a-sentinel-password"}
+SERVER_PASSWORD = "a-long-password"
+SENTINEL_PASSWORD = "a-sentinel-password"
 
 
 def concurrently(action: Callable[[Host], object], hosts: list[Host]) -> None:
@@ -22,7 +23,7 @@ def concurrently(action: Callable[[Host], object], hosts: list[Host]) -> None:
 
 def connect(address: str, port: int, timeout: float) -> Connection:
     connection = Connection(port, timeout, address)
-    connection.call("AUTH", "default", PASSWORDS[port])
+    connection.call("AUTH", "default", SENTINEL_PASSWORD if port == SENTINEL else SERVER_PASSWORD)
     return connection
 
 
