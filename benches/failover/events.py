@@ -1,11 +1,13 @@
 """The rows of the table of events: what is done to a setup that has a primary and clients."""
 
+import re
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from setups import Cluster, DivisibleGroup, SentinelGroup, Setup
 
+from kit.paths import ROOT
 from kit.polling import ask, says
 from kit.server import Server, frozen
 from kit.waiting import until
@@ -48,6 +50,15 @@ def crash(setup: Setup) -> None:
 
 def crash_and_restart(setup: Setup) -> None:
     setup.primary.kill()
+    setup.primary.start()
+
+
+def crash_and_restart_after_delay(setup: Setup) -> None:
+    """The server stays down for as long as the drop-in for cluster nodes tells systemd."""
+    [delay] = re.findall(r"^RestartSec=(\d+)$", (ROOT / "packaging/systemd-cluster.conf").read_text(), re.MULTILINE)
+
+    setup.primary.kill()
+    time.sleep(int(delay))
     setup.primary.start()
 
 
@@ -120,5 +131,7 @@ EVENTS = [
     PLAIN_FAILOVER,
     Event(Cluster, "`CLUSTER FAILOVER`", cluster_failover),
     Event(Cluster, "the primary crashes, and stays down", crash),
+    Event(Cluster, "the primary crashes, and is back at once", crash_and_restart),
+    Event(Cluster, "the same, but the drop-in delays its restart by 12 s", crash_and_restart_after_delay),
 ]
 EVENTS_FOR_PEERS = [CRASH, LAGGING, PARTITION, PLAIN_FAILOVER]
