@@ -62,4 +62,4 @@ echo "The installed client with the Lettuce and the Jedis of the oldest Spring B
 libraries='/(redislock-client|lettuce|netty|reactor|jedis|commons-pool)[^/]*jar$'
 old=$(tr : '\n' <"$outside/oldest/classpath" | grep -E "$libraries" | paste -sd :)
 rest=$(tr : '\n' <<<"$classpath" | grep -vE "$libraries" | paste -sd :)
-./junit.sh "$server" "$old:$rest" '.*\.(Connection|FailFast|Failover|Lease|Password|Waiting)Test'
+./junit.sh "$server" "$old:$rest" '.*\.(ClientOptions|Connection|FailFast|Failover|Lease|Password|Waiting)Test'

@@ -90,7 +90,7 @@ final class LettuceDriver implements Driver {
     @Override
     public Wire connect(String address, Runnable ended) {
         RedisURI uri = uri(address);
-        if (client instanceof RedisClient own && !isClosed() && !isDisposed()) {
+        if (client instanceof RedisClient own && !limitsCommands() && !isClosed() && !isDisposed()) {
             return new LettuceWire(uri == uris.get(0) ? own.connect() : own.connect(uri), this::translate, ended);
         }
 
@@ -107,6 +107,16 @@ final class LettuceDriver implements Driver {
             standIn.shutDown();
             throw error;
         }
+    }
+
+    /** Whether the program's client has a limit that a single connection can't turn off. See {@link WithoutLimits}. */
+    private boolean limitsCommands() {
+        return client.getOptions().getRequestQueueSize() != Integer.MAX_VALUE || hasFixedTimeout();
+    }
+
+    private boolean hasFixedTimeout() {
+        TimeoutOptions timeouts = client.getOptions().getTimeoutOptions();
+        return timeouts.isTimeoutCommands() && !timeouts.isApplyConnectionTimeout();
     }
 
     private RedisURI uri(String address) {
@@ -153,9 +163,8 @@ final class LettuceDriver implements Driver {
     public double timeout() {
         long shortest = uris.get(0).getTimeout().toMillis();
 
-        TimeoutOptions timeouts = client.getOptions().getTimeoutOptions();
-        if (timeouts.isTimeoutCommands() && !timeouts.isApplyConnectionTimeout()) {
-            var source = timeouts.getSource();
+        if (hasFixedTimeout()) {
+            var source = client.getOptions().getTimeoutOptions().getSource();
             long fixed = source.getTimeUnit().toMillis(source.getTimeout(LettuceWire.sampleCommand()));
             if (fixed > 0 && (fixed < shortest || shortest == 0)) {
                 shortest = fixed;
@@ -197,8 +206,33 @@ final class LettuceDriver implements Driver {
     }
 
     /**
-     * A client with the options of the program's client, for one connection. It serves when that client is shut down,
-     * and for a cluster, whose own connection would open several sockets and move commands between them.
+     * The program's options without its limits on commands. It is a subclass because {@code mutate()} drops some
+     * options.
+     */
+    private static final class WithoutLimits extends ClientOptions {
+        private static final long serialVersionUID = 1;
+
+        WithoutLimits(ClientOptions given) {
+            super(given);
+        }
+
+        /** Lettuce would refuse a whole round of renewals that exceeds the limit. */
+        @Override
+        public int getRequestQueueSize() {
+            return Integer.MAX_VALUE;
+        }
+
+        /** A timeout would end each longer wait, and drop the late reply to a renewal. {@link Channel} has its own. */
+        @Override
+        public TimeoutOptions getTimeoutOptions() {
+            return TimeoutOptions.create();
+        }
+    }
+
+    /**
+     * A client with the settings of the program's client, for one connection. It serves when that client is shut down
+     * or limits its commands, and for a cluster, whose own connection would open several sockets and move commands
+     * between them. It lacks the listeners of that client.
      */
     private final class StandIn {
         final RedisClient redis;
@@ -210,7 +244,7 @@ final class LettuceDriver implements Driver {
             ClientResources given = client.getResources();
             ownResources = isDisposed() ? withNewThreads(given) : null;
             redis = RedisClient.create(ownResources != null ? ownResources : given);
-            redis.setOptions(client.getOptions());
+            redis.setOptions(new WithoutLimits(client.getOptions()));
         }
 
         private static ClientResources withNewThreads(ClientResources given) {

@@ -3,7 +3,6 @@ package redislock;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.lettuce.core.RedisChannelHandler;
-import io.lettuce.core.RedisCommandTimeoutException;
 import io.lettuce.core.RedisConnectionStateListener;
 import io.lettuce.core.api.StatefulRedisConnection;
 import io.lettuce.core.codec.StringCodec;
@@ -102,13 +101,7 @@ class LettuceWire implements Driver.Wire {
             args.add(word.getBytes(UTF_8));
         }
 
-        return new AsyncCommand<>(new Command<>(new Keyword(command.get(0)), new Output(), args)) {
-            @Override
-            public boolean completeExceptionally(Throwable error) {
-                // A fixed timeout in the client's options would end each longer wait.
-                return !(error instanceof RedisCommandTimeoutException) && super.completeExceptionally(error);
-            }
-        };
+        return new AsyncCommand<>(new Command<>(new Keyword(command.get(0)), new Output(), args));
     }
 
     /** Before 6.5, Lettuce asks a keyword for its {@code name()}; later versions use {@code toString()}. */

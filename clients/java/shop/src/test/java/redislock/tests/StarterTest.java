@@ -8,6 +8,7 @@ import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.until;
 
 import com.baomidou.lock.exception.LockFailureException;
+import io.lettuce.core.ClientOptions;
 import io.micrometer.core.instrument.MeterRegistry;
 import java.io.InputStreamReader;
 import java.lang.reflect.Proxy;
@@ -16,9 +17,11 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.Locale;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
@@ -34,6 +37,7 @@ import org.springframework.context.Lifecycle;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
 import org.springframework.data.redis.connection.RedisStaticMasterReplicaConfiguration;
+import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.test.util.ReflectionTestUtils;
 import redislock.Lease;
@@ -126,6 +130,31 @@ class StarterTest extends ShopFixture {
             try (var context = run()) {
                 context.getBean(Shipping.class).ship("42", fence -> assertTrue(server.says("INFO keyspace", "db3:")));
             }
+        }
+    }
+
+    @Test
+    void theQueueLimitOfTheFactoryRefusesNoLockCommand() throws Exception {
+        var smallQueue = ClientOptions.builder().requestQueueSize(16).build();
+        var settings = LettuceClientConfiguration.builder().clientOptions(smallQueue);
+        var address = new RedisStandaloneConfiguration("127.0.0.1", server.port);
+        addBean(LettuceConnectionFactory.class, new LettuceConnectionFactory(address, settings.build()));
+
+        try (var context = run()) {
+            Locks locks = context.getBean(Locks.class);
+            var leases = new ArrayList<Lease>();
+            for (int i = 0; i < 100; i++) {
+                leases.add(locks.acquire("k" + i, Support.LONG));
+            }
+            long lastClient = (Long) server.call("CLIENT ID");
+
+            // All releases are under way at once.
+            server.suspend();
+            var releases = leases.stream().map(Lease::closeAsync).toList();
+            server.resume();
+            releases.forEach(CompletableFuture::join);
+
+            assertEquals(lastClient + 1, server.call("CLIENT ID"), "the locks have opened another connection");
         }
     }
 

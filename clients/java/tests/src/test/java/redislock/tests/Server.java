@@ -15,6 +15,8 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import redis.clients.jedis.Jedis;
 import redis.clients.jedis.util.SafeEncoder;
 
@@ -35,6 +37,16 @@ final class Server implements AutoCloseable {
             throw new IllegalStateException(error);
         }
         Runtime.getRuntime().addShutdownHook(new Thread(() -> process.destroyForcibly()));
+    }
+
+    /** Starts a cluster of one node. Like any cluster, it refuses a command with keys of several slots. */
+    static Server cluster() throws Exception {
+        var node = new Server(MODULE, "cluster-enabled yes", "cluster-announce-ip 127.0.0.1");
+        String slots = IntStream.range(0, 16_384).mapToObj(Integer::toString).collect(Collectors.joining(" "));
+
+        node.call("CLUSTER ADDSLOTS " + slots);
+        until(() -> node.says("CLUSTER INFO", "cluster_state:ok"));
+        return node;
     }
 
     /** False if the server ended: another program may have the port, or the cluster's port 10,000 above it. */
