@@ -10,14 +10,18 @@ import java.nio.file.Path;
 import java.util.stream.Stream;
 import javax.tools.ToolProvider;
 
-/** Finds and compiles the README's examples. */
+/** Finds and compiles the examples of the README and of other pages. */
 final class Readme {
     static final String CLASSPATH = System.getProperty("java.class.path");
 
     private Readme() {}
 
     static String block(String words) throws IOException {
-        String[] parts = Files.readString(Path.of("README.md")).split("```\\w*");
+        return block(Path.of("README.md"), words);
+    }
+
+    static String block(Path page, String words) throws IOException {
+        String[] parts = Files.readString(page).split("```\\w*");
         return Stream.of(parts).filter(part -> part.contains(words)).findFirst().orElseThrow();
     }
 
