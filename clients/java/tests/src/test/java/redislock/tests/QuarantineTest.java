@@ -4,11 +4,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
+import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.start;
 
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import org.junit.jupiter.api.Test;
 import redislock.Lease;
@@ -61,9 +64,18 @@ class QuarantineTest extends Fixture {
         }
 
         var ofSession = start(() -> assertThrows(LockException.class, session::renew));
+        var ofDueJob = start(() -> assertDueJobFails(own));
         LockException refusal = assertThrows(LockException.class, takenOver::renew);
         assertEquals("QUARANTINE", refusal.code());
         assertFalse(refusal.getMessage().contains("RECLAIM"), refusal.getMessage());
         assertEquals("QUARANTINE", ofSession.result().get().code());
+        ofDueJob.result().get();
+    }
+
+    private static RuntimeException assertDueJobFails(Locks locks) {
+        var shedLock = new DefaultLockingTaskExecutor(new ServerLockProvider(locks, "due"));
+        Runnable job = () -> fail("the job has run in a quarantine");
+
+        return assertSays(RuntimeException.class, "QUARANTINE", () -> shedLock.executeWithLock(job, SpringTest.job(0)));
     }
 }
