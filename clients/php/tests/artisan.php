@@ -58,7 +58,7 @@ function setClock(string $time, Schedule $schedule): void
 
 $machine = json_decode(getenv('MACHINE'), associative: true);
 
-$app = LaravelApp::boot($machine['redis']);
+$app = LaravelApp::boot($machine['redis'], $machine['store']);
 $app->setBasePath(getcwd());
 $app->register(Illuminate\Filesystem\FilesystemServiceProvider::class);
 $app->register(Illuminate\Foundation\Providers\FoundationServiceProvider::class);

@@ -43,12 +43,13 @@ class Machines:
         tasks: list[str],
         count: int = MACHINES,
         library: str = "predis",
+        store_options: dict[str, int] | None = None,
     ) -> None:
         self._folder = server.folder
         self._processes: list[subprocess.Popen[str]] = []
 
         redis = {"client": library, "default": address_of(server), "cache": address_of(server)}
-        settings = {"redis": redis, "tasks": "\n".join(tasks)}
+        settings = {"redis": redis, "store": store_options or {}, "tasks": "\n".join(tasks)}
         # Laravel starts its commands with the program in PHP_BINARY.
         environment = os.environ | {"MACHINE": json.dumps(settings), "PHP_BINARY": php}
 
@@ -187,6 +188,19 @@ def test_a_long_quarantine_fails_only_the_tasks_with_a_lock(stack: ExitStack, ph
     assert machines.lines("failures") == locked
     assert [error.split()[0] for error in machines.lines("errors")] == ["QUARANTINE"] * len(locked)
     assert refusals(server) == len(locked), "no task retries, so no delays add up"
+
+
+@with_recent_libraries
+def test_retry_for_lets_a_task_outlast_a_quarantine_of_over_a_minute(stack: ExitStack, php: str) -> None:
+    server = start_server(stack, quarantine=65_000)
+    machines = Machines(stack, php, server, [LOCKED_TASKS["one server"]], store_options={"retry_for": 120})
+
+    crash(server, quarantine=65_000)
+    machines.begin()
+    machines.finish()
+
+    assert machines.lines("errors") == []
+    assert machines.runs() == {"one server": 1}
 
 
 @with_recent_libraries

@@ -20,7 +20,10 @@ use Redislock\ServerError;
  */
 final class QuarantineWait
 {
-    /** In milliseconds. The scheduler starts each minute, so its runs would pile up if they waited longer. */
+    /**
+     * In milliseconds. The scheduler starts each minute, so its runs would pile up if they waited longer. Only the
+     * store's option `retry_for` raises this limit.
+     */
     private const LONGEST_WAIT = 60_000;
 
     /**
@@ -47,18 +50,18 @@ final class QuarantineWait
 
                 return $answer;
             } catch (ServerError $error) {
-                $this->sleepOrThrow($error);
+                $this->sleepOrThrow($error, max(self::LONGEST_WAIT, $connection->retryFor ?? 0));
             } finally {
                 $connection->retriesInQuarantine = true;
             }
         }
     }
 
-    private function sleepOrThrow(ServerError $error): void
+    private function sleepOrThrow(ServerError $error, int $longestWait): void
     {
         [$timeLeft] = sscanf($error->getMessage(), 'QUARANTINE %d');
         $now = Clock::now();
-        $deadline = $this->deadline ?? $now + self::LONGEST_WAIT;
+        $deadline = $this->deadline ?? $now + $longestWait;
 
         if ($timeLeft === null || $now + $timeLeft > $deadline) {
             throw $error;
