@@ -6,7 +6,7 @@ use crate::key::{Db, KeyBuf};
 use crate::owner::Owner;
 use crate::request::{Grant, WaiterId};
 use crate::session::Client;
-use crate::time::Millis;
+use crate::time::Moment;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -69,5 +69,5 @@ pub enum DeferredEvent {
 pub struct Shortening {
     pub(super) renewal: WaiterId,
     pub(super) fence: Fence,
-    pub(super) deadline: Millis,
+    pub(super) deadline: Moment,
 }

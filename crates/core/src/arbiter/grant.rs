@@ -7,6 +7,7 @@ use crate::keyspace::{Event, KeyId, Keyspace};
 use crate::lock::{Change, Holds, Lease, Mode};
 use crate::request::{AcquireKind, AcquireParams, Fault, Grant};
 use crate::session::Client;
+use crate::time::Span;
 
 impl<K: Keyspace> Transaction<'_, K> {
     /// Whether the holders of one key admit a request. The key's waiters don't matter here.
@@ -52,8 +53,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         params: &AcquireParams,
         admission: Result<Admission, Fault>,
     ) -> Result<Admission, Fault> {
-        let time_left = self.arbiter.quarantine.map_or(0, |until| until.since(self.now.at));
-        if time_left == 0 {
+        let time_left = self.arbiter.quarantine.map_or(Span::ZERO, |until| until.since(self.now.at));
+        if time_left.is_zero() {
             return admission;
         }
 

@@ -18,7 +18,7 @@ use crate::lock::Mode;
 use crate::owner::Owner;
 use crate::queue::QueueId;
 use crate::request::{AcquireParams, Completion, Outcome, WaiterId};
-use crate::time::Now;
+use crate::time::{Now, Span};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -61,7 +61,7 @@ impl Arbiter {
 
         // Each timeout can admit the waiter behind it.
         transaction.work_left =
-            transaction.arbiter.time_out_waits(now.at.plus(1), now.at, transaction.work_left);
+            transaction.arbiter.time_out_waits(now.at.plus(Span::MILLISECOND), now.at, transaction.work_left);
         transaction.hand_off_all();
 
         let work_left = transaction.work_left;

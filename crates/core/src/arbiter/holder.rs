@@ -9,7 +9,7 @@ use crate::log::{BreakCause, Incident, IncidentKind, Late};
 use crate::owner::Owner;
 use crate::request::{Fault, Outcome, ReleaseScope};
 use crate::session::Client;
-use crate::time::{Millis, Ttl};
+use crate::time::{Moment, Ttl};
 use alloc::vec::Vec;
 
 impl<K: Keyspace> Transaction<'_, K> {
@@ -56,7 +56,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         name: Key<'_>,
         owner: &[u8],
         client: Option<Client>,
-        new_deadline: impl FnOnce(Millis) -> Millis,
+        new_deadline: impl FnOnce(Moment) -> Moment,
     ) -> Result<Option<Fence>, Fault> {
         let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else {

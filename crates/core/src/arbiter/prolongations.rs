@@ -6,7 +6,7 @@
 
 use crate::key::{Db, KeyBuf};
 use crate::lock::Lease;
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -14,15 +14,15 @@ use alloc::vec::Vec;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prolongation {
     /// When the command ran. It revives no lease that had expired by then.
-    at: Millis,
+    at: Moment,
     /// No other lease may end earlier.
-    pub(super) until: Millis,
+    pub(super) until: Moment,
 }
 
 impl Prolongation {
     /// For a command that ran at `at`, and has set the key to expire after `end`. PERSIST has no `end`. Returns `None`
     /// if that time is over.
-    pub fn new(at: Millis, end: Option<Millis>, max_ttl: u64) -> Option<Self> {
+    pub fn new(at: Moment, end: Option<Moment>, max_ttl: Span) -> Option<Self> {
         let asked = end.map_or(max_ttl, |end| end.since(at).min(max_ttl));
 
         Some(Self { at, until: at.after(Lease::length(asked)?) })

@@ -22,14 +22,14 @@ use crate::request::{
     WaiterId,
 };
 use crate::session::Client;
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 use alloc::vec::Vec;
 
 /// What is left to do for a request when the replicas have confirmed it, or have failed to.
 #[derive(Debug, Default)]
 pub struct Provisional {
-    /// For how many milliseconds the reply lets its client rely on the lease.
-    pub length: u64,
+    /// For how long the reply lets its client rely on the lease.
+    pub length: Span,
     /// Whether the request has added a hold, which a failure undoes.
     has_added_hold: bool,
     /// The leases that were held before the request, and that it has bound to a connection.
@@ -37,12 +37,12 @@ pub struct Provisional {
     /// The leases that are to become shorter.
     shortened: Vec<(KeyBuf, Owner, Shortening)>,
     /// When the lease of a hand-off ends. Its waiter can't know that, unlike a client that is granted at once.
-    hand_off_ends: Option<Millis>,
+    hand_off_ends: Option<Moment>,
 }
 
 impl Provisional {
     /// Whether this is a hand-off whose lease has expired while it waited. The next waiter may have the lock by now.
-    pub fn has_expired(&self, now: Millis) -> bool {
+    pub fn has_expired(&self, now: Moment) -> bool {
         self.hand_off_ends.is_some_and(|end| end <= now)
     }
 
@@ -112,7 +112,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     fn after_held(&mut self, names: &[Key<'_>], owner: &[u8]) -> Result<Provisional, Fault> {
         let now = self.now.at;
         let leases = names.iter().filter_map(|name| self.lease(*name, owner).ok().flatten());
-        let length = leases.map(|lease| lease.left(now)).max().unwrap_or(0);
+        let length = leases.map(|lease| lease.left(now)).max().unwrap_or(Span::ZERO);
 
         self.arbiter.check_length(length)?;
 
@@ -142,7 +142,9 @@ impl<K: Keyspace> Transaction<'_, K> {
     ) -> Provisional {
         let upgraded = before.filter(|_| grant.upgraded.is_some());
         let mut provisional = Provisional {
-            length: upgraded.map_or(0, |shared| shared.left(self.now.at)).max(Lease::asked(params.ttl)),
+            length: upgraded
+                .map_or(Span::ZERO, |shared| shared.left(self.now.at))
+                .max(Lease::asked(params.ttl)),
             has_added_hold: before.is_none_or(|before| before.holds != grant.holds),
             ..Provisional::default()
         };
@@ -209,7 +211,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Keeps an earlier renewal, which shortens the lease once it is confirmed, from ending it before `deadline`.
-    pub(super) fn limit_shortening(&mut self, name: Key<'_>, owner: &[u8], deadline: Millis) {
+    pub(super) fn limit_shortening(&mut self, name: Key<'_>, owner: &[u8], deadline: Moment) {
         if !self.arbiter.shortenings.is_empty()
             && let Some(shortening) =
                 self.arbiter.shortenings.get_mut(&(name.to_buf(), Owner::checked(owner)))
@@ -225,7 +227,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let key = self.keys.open(name.as_key());
         let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes()) else { return };
 
-        let deadline = shortening.deadline.max(self.now.at.plus(1));
+        let deadline = shortening.deadline.max(self.now.at.plus(Span::MILLISECOND));
         if lease.fence == shortening.fence && deadline < lease.deadline {
             self.write(key, owner.as_bytes(), Change::Set(Lease { deadline, ..lease }), Event::Renewed);
         }
@@ -252,7 +254,7 @@ impl Arbiter {
     pub fn make_provisional(
         &self,
         completion: &mut Completion,
-        now: Millis,
+        now: Moment,
         mut leases: impl LeaseLookup,
     ) -> Option<Provisional> {
         let grant = match completion.outcome {
@@ -260,7 +262,7 @@ impl Arbiter {
             // RENAME or RESTORE has brought the waiter's own lease, which may have any length. That command is the
             // write which is later than the request.
             Outcome::Fault(Fault::AlreadyHeld(_)) => {
-                return Some(Provisional { length: u64::MAX, ..Provisional::default() });
+                return Some(Provisional { length: Span::MAX, ..Provisional::default() });
             }
             _ => return None,
         };
@@ -271,7 +273,7 @@ impl Arbiter {
         // An upgrade may have bound the shared lease that it began with.
         let upgraded = completion.granted.as_ref().filter(|_| grant.upgraded.is_some());
         Some(Provisional {
-            length: lease.map_or(0, |lease| lease.left(now)),
+            length: lease.map_or(Span::ZERO, |lease| lease.left(now)),
             has_added_hold: self.unshown.contains(&grant.fence),
             bound: upgraded.map(|(owner, keys)| (keys[0].clone(), owner.clone())).into_iter().collect(),
             shortened: Vec::new(),

@@ -7,7 +7,7 @@ use crate::lock::Lease;
 use crate::mailbox::{AbandonedRequest, Mailboxes, PostedOutcome, Read};
 use crate::request::{Completion, Fault, FullOf, Grant, MailboxId, Outcome, RequestId, User, WaiterId};
 use crate::session::Client;
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 use alloc::vec::Vec;
 
 /// The reply to a read.
@@ -26,8 +26,8 @@ pub struct DeliveryItem {
     pub request: RequestId,
     /// How the wait has ended.
     pub outcome: Outcome,
-    /// How long a granted lease lasts, in milliseconds from the arrival of the read. It is 0 for other outcomes.
-    pub lease: u64,
+    /// How long a granted lease lasts, from the arrival of the read. It is zero for other outcomes.
+    pub lease: Span,
 }
 
 /// Looks up the lease of an owner at a key, without changing the key.
@@ -54,7 +54,7 @@ impl Arbiter {
         &mut self,
         user: User,
         connection: Option<Client>,
-        now: Millis,
+        now: Moment,
     ) -> Result<MailboxId, Fault> {
         if self.mailboxes.count() >= self.max_waiters {
             return Err(Fault::QueueFull(FullOf::Mailboxes));
@@ -64,7 +64,7 @@ impl Arbiter {
     }
 
     /// Puts a completion into the mailbox of its waiter. Returns the completion if the waiter has no mailbox.
-    pub fn post(&mut self, completion: Completion, now: Millis) -> Option<Completion> {
+    pub fn post(&mut self, completion: Completion, now: Moment) -> Option<Completion> {
         self.mailboxes.post(completion, now)
     }
 
@@ -80,7 +80,7 @@ impl Arbiter {
     }
 
     /// Has a waiter examined again. A waiter that was held back is first in all its queues, so one mark is enough.
-    pub(super) fn resume(&mut self, waiter: WaiterId, now: Millis) {
+    pub(super) fn resume(&mut self, waiter: WaiterId, now: Moment) {
         if let Some(queue) = self.queues.get(waiter).map(|waiter| waiter.queues()[0]) {
             self.queues.mark(queue, now);
         }
@@ -90,7 +90,7 @@ impl Arbiter {
     ///
     /// # Errors
     /// [`Fault::NoMailbox`] if the mailbox has ended since the read arrived.
-    pub fn deliver(&mut self, read: Read, now: Millis, leases: impl LeaseLookup) -> Result<Delivery, Fault> {
+    pub fn deliver(&mut self, read: Read, now: Moment, leases: impl LeaseLookup) -> Result<Delivery, Fault> {
         let (posted, cursor) = self.mailboxes.send(read)?;
         let outcomes = self.outcomes(posted, read, now, leases);
 
@@ -99,7 +99,7 @@ impl Arbiter {
 
     /// Ends the mailbox of a read that has just begun. The reply repeats the outcomes that an earlier read has sent.
     /// The client may know those grants, so only the client may release them.
-    pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl LeaseLookup) -> Delivery {
+    pub fn close_mailbox(&mut self, read: Read, now: Moment, leases: impl LeaseLookup) -> Delivery {
         let sent = self.mailboxes.remove(read.mailbox, now);
         self.clean_up_mailboxes(usize::MAX);
 
@@ -110,7 +110,7 @@ impl Arbiter {
 
     /// Wakes the reads that have timed out, ends the mailboxes that nobody reads any more, and removes one batch of their
     /// requests. [`next_due`](Self::next_due) says when to call this again.
-    pub fn expire_mailboxes(&mut self, now: Millis) {
+    pub fn expire_mailboxes(&mut self, now: Moment) {
         for _ in 0..BATCH_SIZE {
             let Some(id) = self.mailboxes.next_expired(now) else { break };
             self.mailboxes.remove(id, now);
@@ -146,7 +146,7 @@ impl Arbiter {
         &mut self,
         posted: Vec<PostedOutcome>,
         read: Read,
-        now: Millis,
+        now: Moment,
         mut leases: impl LeaseLookup,
     ) -> Vec<DeliveryItem> {
         let pending = self.pending_changes();
@@ -156,7 +156,7 @@ impl Arbiter {
         let mut outcomes = Vec::with_capacity(posted.len());
 
         for PostedOutcome { request, completion } in posted {
-            let mut item = DeliveryItem { request, outcome: completion.outcome.clone(), lease: 0 };
+            let mut item = DeliveryItem { request, outcome: completion.outcome.clone(), lease: Span::ZERO };
 
             if let Outcome::Granted(grant) = item.outcome {
                 if let Some(lease) = shortest_lease(&completion, grant, &mut running) {

@@ -9,7 +9,7 @@ use crate::keyspace::{Event, Keyspace};
 use crate::lease_file::{Data, Remembered, Unrecovered};
 use crate::lock::{Change, Lease, Lock, Mode};
 use crate::owner::Owner;
-use crate::time::Millis;
+use crate::time::Moment;
 use alloc::vec::Vec;
 
 impl<K: Keyspace> Transaction<'_, K> {
@@ -39,7 +39,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 }
 
 /// The lock as it will be after [`Transaction::recover`], for a command that must not write.
-pub fn preview_recovery(mut lock: Option<Lock>, unrecovered: &Unrecovered, now: Millis) -> Option<Lock> {
+pub fn preview_recovery(mut lock: Option<Lock>, unrecovered: &Unrecovered, now: Moment) -> Option<Lock> {
     let Some(change) = change_for(lock.as_ref(), unrecovered, now) else { return lock };
 
     match apply(lock.as_mut(), unrecovered.owner.as_bytes(), change) {
@@ -50,7 +50,7 @@ pub fn preview_recovery(mut lock: Option<Lock>, unrecovered: &Unrecovered, now: 
 }
 
 /// How the holder must change; `None` if the lease file is outdated, or the lock agrees with it.
-fn change_for(lock: Option<&Lock>, unrecovered: &Unrecovered, now: Millis) -> Option<Change> {
+fn change_for(lock: Option<&Lock>, unrecovered: &Unrecovered, now: Moment) -> Option<Change> {
     let Unrecovered { owner, remembered, data, .. } = unrecovered;
     let own = lock.and_then(|lock| lock.get(owner.as_bytes()));
 

@@ -8,12 +8,12 @@ use crate::lock::Lock;
 use crate::log::{BreakCause, Cycle, CycleMember, Incident, IncidentKind, Late};
 use crate::owner::Owner;
 use crate::request::Fault;
-use crate::time::Millis;
+use crate::time::Moment;
 use alloc::vec::Vec;
 
 impl Arbiter {
     /// Reports a lock that was removed outside of a transaction: the server expired it, or another command ended it.
-    pub fn removed(&mut self, now: Millis, key: Key<'_>, lock: &Lock, cause: BreakCause) {
+    pub fn removed(&mut self, now: Moment, key: Key<'_>, lock: &Lock, cause: BreakCause) {
         for (owner, lease) in lock.iter() {
             self.holds.add(now.min(lease.deadline).since(lease.since));
 
@@ -51,7 +51,7 @@ impl Arbiter {
     }
 
     /// Reports a lock that the server has evicted or expired too early, and that the module restores.
-    pub fn restored(&mut self, now: Millis, key: Key<'_>, lock: &Lock, is_evicted: bool) {
+    pub fn restored(&mut self, now: Moment, key: Key<'_>, lock: &Lock, is_evicted: bool) {
         self.stats.restored += 1;
 
         if let Some((owner, lease)) = lock.iter().next() {

@@ -29,7 +29,7 @@ use crate::keyspace::{KeyId, Keyspace};
 use crate::lock::Lease;
 use crate::queue::QueueId;
 use crate::request::{Outcome, WaiterId};
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 use smallvec::SmallVec;
 
 /// Ending waits.
@@ -38,18 +38,18 @@ impl Arbiter {
     ///
     /// A wait that times out in this very millisecond still gets a lock that becomes free in it. So it ends here only if
     /// there is no deferred work, which could free that lock.
-    pub fn expire_waits(&mut self, now: Millis) {
+    pub fn expire_waits(&mut self, now: Moment) {
         let mut work_left = self.time_out_waits(now, now, BATCH_SIZE);
 
         if !self.has_work(now) {
-            work_left = self.time_out_waits(now.plus(1), now, work_left);
+            work_left = self.time_out_waits(now.plus(Span::MILLISECOND), now, work_left);
         }
 
         self.update_backlog(work_left, now);
     }
 
     /// Refuses the waits whose timeout is before `limit`, until it has done `work_left` units. Returns the unused units.
-    pub(super) fn time_out_waits(&mut self, limit: Millis, now: Millis, mut work_left: usize) -> usize {
+    pub(super) fn time_out_waits(&mut self, limit: Moment, now: Moment, mut work_left: usize) -> usize {
         while work_left > 0
             && let Some(waiter) = self.queues.next_to_time_out(limit)
         {
@@ -65,7 +65,7 @@ impl Arbiter {
             if self.queues.get(id).is_some_and(|waiter| self.queues.has_timed_out(waiter, limit)) {
                 self.dismiss(id, Outcome::Refused, now);
             } else {
-                self.queues.check_again(id, now.plus(1));
+                self.queues.check_again(id, now.plus(Span::MILLISECOND));
             }
         }
 
@@ -77,7 +77,7 @@ impl Arbiter {
 impl Arbiter {
     /// Call this after a batch. It begins or continues a backlog if the batch was not enough, and ends the backlog when
     /// all work is done.
-    pub(super) fn update_backlog(&mut self, work_left: usize, now: Millis) {
+    pub(super) fn update_backlog(&mut self, work_left: usize, now: Moment) {
         if work_left == 0 || self.is_cleaning_up() {
             self.queues.record_backlog(now);
         } else if !self.queues.must_examine_any(now) && self.deferred_events.is_empty() {
@@ -122,7 +122,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// When a change of this lease took effect. One that has expired, or lost its session, may be removed much later.
-    fn time_of_change(&self, lease: &Lease) -> Millis {
+    fn time_of_change(&self, lease: &Lease) -> Moment {
         let closed_at = lease.client.and_then(|client| self.arbiter.closed_sessions.get(&client).copied());
 
         closed_at.unwrap_or(self.now.at).min(lease.deadline)
@@ -152,7 +152,7 @@ impl Arbiter {
 
     /// Since when a queue has had something to clean up: a first waiter whose mailbox has ended, or a holder whose
     /// session has closed. Each lease that this looks at adds a unit to `work_done`.
-    fn awaits_clean_up_since(&self, queue: QueueId, work_done: &mut usize) -> Option<Millis> {
+    fn awaits_clean_up_since(&self, queue: QueueId, work_done: &mut usize) -> Option<Moment> {
         let first_waiter = self.queues.head(queue)?;
         if self.mailboxes.is_abandoned(first_waiter.id) {
             return self.mailboxes.ended_since();

@@ -2,7 +2,7 @@
 //!
 //! The core has no clock that runs during a transaction, so it counts work in steps. A step takes roughly 100 ns.
 
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 
 /// The steps that it costs to read one holder or waiter from the live queues and keys.
 pub(super) const VISIT: u64 = 6;
@@ -25,7 +25,7 @@ const PER_REQUEST: u64 = 32 * VISIT;
 pub(super) struct Budget {
     /// How many steps were missing from a full bucket at the time `at`.
     used: u64,
-    at: Millis,
+    at: Moment,
     /// All steps so far.
     total: u64,
 }
@@ -45,7 +45,7 @@ pub(super) struct OutOfSteps;
 
 impl Budget {
     /// The steps for the search of a request with this many keys.
-    pub(super) fn for_request(&mut self, keys: usize, now: Millis) -> Steps {
+    pub(super) fn for_request(&mut self, keys: usize, now: Moment) -> Steps {
         self.refill(now);
 
         let free = PER_REQUEST + keys as u64 * VISIT;
@@ -54,7 +54,7 @@ impl Budget {
     }
 
     /// The steps for one slice. Call it no earlier than [`next_slice`](Self::next_slice) says.
-    pub(super) fn for_slice(&mut self, now: Millis) -> Steps {
+    pub(super) fn for_slice(&mut self, now: Moment) -> Steps {
         self.refill(now);
 
         Steps { granted: SLICE, left: SLICE, free: 0 }
@@ -69,8 +69,10 @@ impl Budget {
     }
 
     /// When the budget has enough steps for a slice.
-    pub(super) fn next_slice(&self) -> Millis {
-        self.at.plus(self.used.saturating_sub(CAPACITY - SLICE).div_ceil(REFILL))
+    pub(super) fn next_slice(&self) -> Moment {
+        let missing = self.used.saturating_sub(CAPACITY - SLICE);
+
+        self.at.plus(Span::from_millis(missing.div_ceil(REFILL)))
     }
 
     #[cfg(test)]
@@ -79,12 +81,12 @@ impl Budget {
     }
 
     #[cfg(test)]
-    pub(super) fn use_up(&mut self, until: Millis) {
-        self.used = CAPACITY + until.since(self.at) * REFILL;
+    pub(super) fn use_up(&mut self, until: Moment) {
+        self.used = CAPACITY + until.since(self.at).as_millis() * REFILL;
     }
 
-    fn refill(&mut self, now: Millis) {
-        self.used = self.used.saturating_sub(now.since(self.at).saturating_mul(REFILL));
+    fn refill(&mut self, now: Moment) {
+        self.used = self.used.saturating_sub(now.since(self.at).as_millis().saturating_mul(REFILL));
         self.at = now;
     }
 }

@@ -7,7 +7,7 @@ use super::view::{Deadlock, View};
 use crate::keyspace::Keyspace;
 use crate::queue::Waiter;
 use crate::request::Arrival;
-use crate::time::Millis;
+use crate::time::Moment;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -23,7 +23,7 @@ pub(crate) struct Detector {
     unsearched: BTreeSet<Arrival>,
     pass: Option<Box<Pass>>,
     /// When the next slice can run; `None` without deferred searches.
-    due: Option<Millis>,
+    due: Option<Moment>,
 }
 
 impl Detector {
@@ -64,7 +64,7 @@ impl Detector {
     }
 
     /// When [`run_slice`](Self::run_slice) has work and budget.
-    pub(crate) fn due(&self) -> Option<Millis> {
+    pub(crate) fn due(&self) -> Option<Moment> {
         self.due
     }
 
@@ -124,7 +124,7 @@ impl Detector {
 
     /// Leaves no budget until this time.
     #[cfg(test)]
-    pub(crate) fn use_up_budget(&mut self, until: Millis) {
+    pub(crate) fn use_up_budget(&mut self, until: Moment) {
         self.budget.use_up(until);
     }
 

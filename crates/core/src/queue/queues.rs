@@ -6,7 +6,7 @@ use crate::key::{Db, Key, KeyBuf};
 use crate::lock::Lock;
 use crate::owner::Owner;
 use crate::request::{AcquireParams, Arrival, User, Wait, WaiterId};
-use crate::time::Millis;
+use crate::time::Moment;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,9 +24,9 @@ pub(super) struct Queue {
     /// Set while the arbiter must examine the queue. Later marks have higher numbers.
     pub(super) mark: Option<u64>,
     /// While it is marked: since when its first waiter may have been grantable.
-    pub(super) ready_since: Millis,
+    pub(super) ready_since: Moment,
     /// When the arbiter must examine the queue even without a mark. Usually the next lease of the lock expires then.
-    pub(super) due: Option<Millis>,
+    pub(super) due: Option<Moment>,
     /// Who holds the lock. This may be out of date while the queue is marked.
     pub(super) holders: Holders,
     /// The first holders with their leases, if [`Queues::copied_holders`] asks for them.
@@ -50,9 +50,9 @@ pub(super) enum Holders {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backlog {
     /// When it began.
-    pub(super) since: Millis,
+    pub(super) since: Moment,
     /// When the latest batch ran.
-    pub(super) latest: Millis,
+    pub(super) latest: Moment,
 }
 
 /// All queues of the server.
@@ -71,9 +71,9 @@ pub struct Queues {
     /// The queues whose lock has several holders.
     pub(super) shared: BTreeSet<QueueId>,
     /// The waiters that have a timeout, by [`Waiter::check_at`].
-    pub(super) timeouts: BTreeSet<(Millis, Arrival)>,
+    pub(super) timeouts: BTreeSet<(Moment, Arrival)>,
     pub(super) by_mark: BTreeMap<u64, QueueId>,
-    pub(super) by_due: BTreeSet<(Millis, QueueId)>,
+    pub(super) by_due: BTreeSet<(Moment, QueueId)>,
     pub(super) backlog: Option<Backlog>,
     pub(super) positions: usize,
     /// How many holders of its lock each queue copies. Usually none.
@@ -275,7 +275,7 @@ impl Queues {
         owner: &[u8],
         params: AcquireParams,
         is_upgrade: bool,
-        since: Millis,
+        since: Moment,
         wait: Wait,
     ) -> WaiterId {
         let id = self.new_waiter_id();
@@ -342,7 +342,7 @@ impl Queues {
     }
 
     /// Removes a waiter whose wait has `ended`, and marks the queues in which the next waiter may now be granted.
-    pub(crate) fn remove(&mut self, id: WaiterId, ended: Millis) {
+    pub(crate) fn remove(&mut self, id: WaiterId, ended: Moment) {
         let Some(waiter) = self.waiters.remove(&id.arrival) else { return };
 
         for owner in &waiter.holding {
@@ -393,7 +393,7 @@ impl Queues {
         queue
     }
 
-    fn remove_position(&mut self, queue: QueueId, position: Position, ended: Millis) {
+    fn remove_position(&mut self, queue: QueueId, position: Position, ended: Moment) {
         let waiters = &mut queue_mut(&mut self.all, queue).waiters;
         if waiters.len() == 1 {
             return self.remove_queue(queue);

@@ -2,7 +2,7 @@
 
 use crate::owner::Owner;
 use crate::request::{AcquireParams, Arrival, Wait, WaiterId};
-use crate::time::Millis;
+use crate::time::Moment;
 use alloc::boxed::Box;
 use smallvec::SmallVec;
 
@@ -27,11 +27,11 @@ pub struct Waiter {
     /// The ttl, the mode and the connection of the request.
     pub params: AcquireParams,
     /// When the wait began.
-    pub since: Millis,
+    pub since: Moment,
     /// When the wait times out, and which user waits.
     pub wait: Wait,
     /// When its timeout is checked, if it has one. That is later than the timeout while a hand-off to it may be pending.
-    pub(super) check_at: Millis,
+    pub(super) check_at: Moment,
     pub(super) is_upgrade: bool,
     /// The queue of each key, in the order of the request.
     pub(super) queues: SmallVec<QueueId, 1>,

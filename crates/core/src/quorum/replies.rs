@@ -5,17 +5,17 @@
 //! queue of their own.
 
 use crate::key::{Key, KeyBuf};
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-/// How long a reply waits for the replicas, in milliseconds.
-pub(super) const TIMEOUT: u64 = 900;
+/// How long a reply waits for the replicas.
+pub(super) const TIMEOUT: Span = Span::from_millis(900);
 
 /// How much longer it waits once it is found overdue. If this server itself was stalled, the acknowledgements are in
 /// its sockets, and are read meanwhile.
-pub(super) const LAST_CHANCE: u64 = 100;
+pub(super) const LAST_CHANCE: Span = Span::from_millis(100);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replies<T> {
@@ -25,7 +25,7 @@ pub(super) struct Replies<T> {
     /// How many replies in `long` are about each key.
     long_keys: BTreeMap<KeyBuf, usize>,
     /// When the oldest reply was found overdue.
-    overdue_since: Option<Millis>,
+    overdue_since: Option<Moment>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +42,7 @@ struct Waiting<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Stamp {
     pub(super) offset: u64,
-    pub(super) at: Millis,
+    pub(super) at: Moment,
 }
 
 impl<T> Replies<T> {
@@ -122,7 +122,7 @@ impl<T> Replies<T> {
     }
 
     /// The offset of the oldest reply, if its time is up.
-    pub(super) fn timed_out(&mut self, now: Millis) -> Option<u64> {
+    pub(super) fn timed_out(&mut self, now: Moment) -> Option<u64> {
         let oldest = [&self.short, &self.long].into_iter().filter_map(|queue| queue.front()?.stamp).min();
         let since = self.overdue_since.take().unwrap_or(now);
         let overdue = oldest.filter(|stamp| now.since(stamp.at) >= TIMEOUT)?;

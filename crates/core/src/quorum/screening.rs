@@ -8,21 +8,21 @@
 //! Its routine acknowledgement may have that offset by chance, but comes only once a second.
 
 use super::types::{Ack, Link, LinkState};
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// A replica must answer so many challenges of the last [`WINDOW`] milliseconds. Chance explains at most five: the
+/// A replica must answer so many challenges of the last [`WINDOW`]. Chance explains at most five: the
 /// acknowledgement from before that time, one for connecting, and three routine ones.
 const ANSWERS: usize = 8;
-const WINDOW: u64 = 2_000;
+const WINDOW: Span = Span::from_secs(2);
 
 /// The server may put a SELECT of so many bytes before the transaction.
 const SELECT_LENGTH: u64 = 23;
 
-/// An unanswered challenge is repeated after so many milliseconds. On a slow link, several must be on their way at once.
-const PAUSE: u64 = 50;
+/// An unanswered challenge is repeated after this time. On a slow link, several must be on their way at once.
+const PAUSE: Span = Span::from_millis(50);
 
 /// What a primary knows about the modules of its replicas. The default is that it knows nothing.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub struct Screening {
     unverified: Vec<Unverified>,
     /// The challenges of the last [`WINDOW`], oldest first.
     challenges: VecDeque<Challenge>,
-    next_challenge: Millis,
+    next_challenge: Moment,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct Unverified {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Challenge {
     offset: u64,
-    at: Millis,
+    at: Moment,
 }
 
 impl Screening {
@@ -60,7 +60,7 @@ impl Screening {
     }
 
     /// Updates the list of the replicas, and marks the links that must not count as [`LinkState::Unverified`].
-    pub fn survey(&mut self, links: &mut [Link<'_>], now: Millis) {
+    pub fn survey(&mut self, links: &mut [Link<'_>], now: Moment) {
         self.unverified.retain(|replica| links.iter().any(|link| *link.address == *replica.address));
 
         for link in links {
@@ -90,7 +90,7 @@ impl Screening {
     }
 
     /// Looks for answers among the acknowledgements. Returns whether that has verified a replica.
-    pub fn hear(&mut self, acks: &[Ack<'_>], now: Millis) -> bool {
+    pub fn hear(&mut self, acks: &[Ack<'_>], now: Moment) -> bool {
         let is_recent = |challenge: &Challenge| now.since(challenge.at) < WINDOW;
         let old = self.challenges.partition_point(|challenge| !is_recent(challenge));
         self.challenges.drain(..old);
@@ -115,12 +115,12 @@ impl Screening {
     }
 
     /// Whether a challenge should be sent now, even if nothing else needs an acknowledgement.
-    pub fn is_challenge_due(&self, now: Millis) -> bool {
+    pub fn is_challenge_due(&self, now: Moment) -> bool {
         self.has_unverified() && self.next_challenge <= now
     }
 
     /// A challenge was sent when the replication stream ended at this offset.
-    pub fn challenged(&mut self, offset: u64, now: Millis) {
+    pub fn challenged(&mut self, offset: u64, now: Moment) {
         // Before the first replica has a stream, its offset does not move.
         if self.challenges.back().is_none_or(|last| last.offset < offset) {
             self.challenges.push_back(Challenge { offset, at: now });
@@ -141,17 +141,17 @@ mod tests {
 
     fn survey(screening: &mut Screening, address: &[u8], state: LinkState) -> LinkState {
         let mut links = [Link { address, state }];
-        screening.survey(&mut links, Millis(0));
+        screening.survey(&mut links, Moment::START);
         links[0].state
     }
 
     /// Whether a replica passes that acknowledges at this interval, and so many bytes after the start of a challenge.
-    fn passes(interval: u64, distance: u64) -> bool {
+    fn passes(interval: Span, distance: u64) -> bool {
         let mut screening = Screening::default();
         assert_eq!(survey(&mut screening, b"a", LinkState::Online), LinkState::Unverified);
 
         for step in 1..100 {
-            let now = Millis(step * interval);
+            let now = Moment::START.plus(interval.times(step));
             screening.challenged(step * 100, now);
 
             for _ in 0..ANSWERS {
@@ -164,11 +164,11 @@ mod tests {
 
     #[test]
     fn only_frequent_and_exact_answers_pass() {
-        assert!(passes(100, 0));
-        assert!(passes(100, SELECT_LENGTH));
+        assert!(passes(Span::from_millis(100), 0));
+        assert!(passes(Span::from_millis(100), SELECT_LENGTH));
 
-        assert!(!passes(1_000, 0), "routine acknowledgements, with all luck");
-        assert!(!passes(1, 90), "answers to the WAIT of other clients");
+        assert!(!passes(Span::from_secs(1), 0), "routine acknowledgements, with all luck");
+        assert!(!passes(Span::from_millis(1), 90), "answers to the WAIT of other clients");
     }
 
     #[test]
@@ -181,15 +181,15 @@ mod tests {
             survey(&mut screening, b"a", LinkState::Online);
 
             for now in 0..STALL + 500 {
-                if screening.is_challenge_due(Millis(now)) {
-                    screening.challenged(now * 100, Millis(now));
+                if screening.is_challenge_due(Moment::from_millis(now)) {
+                    screening.challenged(now * 100, Moment::from_millis(now));
                     sent.push_back(now);
                 }
 
                 // Of the answers that arrive together, the primary may see only the last.
                 let arrived = sent.partition_point(|at| now >= STALL.max(at + round_trip));
                 if let Some(at) = sent.drain(..arrived).next_back() {
-                    screening.hear(&[Ack { address: b"a", offset: at * 100 }], Millis(now));
+                    screening.hear(&[Ack { address: b"a", offset: at * 100 }], Moment::from_millis(now));
                 }
             }
 

@@ -3,7 +3,7 @@
 
 use super::quarantine::after_on_any_clock;
 use super::server::Quorum;
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 
 /// The commands whose loss matters for longer than a lease, and which may be among the skipped ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,11 +16,11 @@ pub struct Skipped {
 
 impl<T> Quorum<T> {
     /// This replica has skipped commands of its primary.
-    pub fn skipped_writes(&mut self, now: Millis, skipped: Skipped) {
-        let length_at_primary = self.heard.map_or(0, |beacon| beacon.settings.quarantine_time);
+    pub fn skipped_writes(&mut self, now: Moment, skipped: Skipped) {
+        let length_at_primary = self.heard.map_or(Span::ZERO, |beacon| beacon.settings.quarantine_time);
         let length = self.settings.quarantine_time.max(length_at_primary);
 
-        let end = if skipped.has_select { Millis(u64::MAX) } else { after_on_any_clock(now, length) };
+        let end = if skipped.has_select { Moment::NEVER } else { after_on_any_clock(now, length) };
         self.skipped_leases_end = self.skipped_leases_end.max(Some(end));
 
         if skipped.has_beacon {
@@ -29,7 +29,7 @@ impl<T> Quorum<T> {
     }
 
     /// Forgets the skipped writes if their leases have expired.
-    pub fn forget_skipped_writes(&mut self, now: Millis) {
+    pub fn forget_skipped_writes(&mut self, now: Moment) {
         self.skipped_leases_end.take_if(|end| *end <= now);
     }
 }

@@ -11,11 +11,11 @@
 
 use super::rule::Rule;
 use super::server::{Quorum, Role};
-use crate::time::Millis;
+use crate::time::{Moment, Span};
 
-/// How long a spared replica has to stop, in milliseconds. If it still answers after that, it counts again. Safety does
+/// How long a spared replica has to stop. If it still answers after that, it counts again. Safety does
 /// not depend on this time.
-const TIME_TO_STOP: u64 = 15_000;
+const TIME_TO_STOP: Span = Span::from_secs(15);
 
 /// Why a server can't spare a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl<T> Quorum<T> {
     ///
     /// # Errors
     /// This server is not the primary of a group of two. Nothing has changed.
-    pub fn spare_replica(&mut self, now: Millis) -> Result<(), SpareRefusal> {
+    pub fn spare_replica(&mut self, now: Moment) -> Result<(), SpareRefusal> {
         if !self.is_primary() {
             return Err(SpareRefusal::NotPrimary);
         }
@@ -57,7 +57,7 @@ impl<T> Quorum<T> {
     }
 
     /// Takes step 2 or 3, if it is due.
-    pub(super) fn advance_sparing(&mut self, now: Millis, is_probe_acknowledged: bool) {
+    pub(super) fn advance_sparing(&mut self, now: Moment, is_probe_acknowledged: bool) {
         if self.replicas.spared_until.is_some_and(|end| end <= now) {
             // Only a new acknowledgement shows that the replica still runs.
             self.replicas.spared_until = None;

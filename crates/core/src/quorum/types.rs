@@ -1,5 +1,6 @@
 //! What a [`Quorum`](super::Quorum) is told, and what it answers.
 
+use crate::time::Span;
 use alloc::vec::Vec;
 
 /// The most replicas that the setting allows.
@@ -10,10 +11,10 @@ pub const REPLICAS_MAX: u8 = 6;
 pub struct Settings {
     /// How many replicas the primary has.
     pub replicas: u8,
-    /// The longest lease, in milliseconds.
-    pub max_ttl: u64,
-    /// How long a quarantine lasts, in milliseconds.
-    pub quarantine_time: u64,
+    /// The longest lease.
+    pub max_ttl: Span,
+    /// How long a quarantine lasts.
+    pub quarantine_time: Span,
 }
 
 impl Settings {
@@ -99,8 +100,8 @@ pub enum Refusal {
     NoMajority,
     /// More replicas are connected than the setting says. Two primaries could each count a majority.
     TooManyReplicas,
-    /// Confirmed leases may have been lost. The quarantine ends in this many milliseconds.
-    Quarantine(u64),
+    /// Confirmed leases may have been lost. The quarantine ends after this time.
+    Quarantine(Span),
     /// A replica that was in sync is missing. This blocks only long leases.
     ReplicaMissing,
 }

@@ -1,7 +1,9 @@
 //! What a primary can tell from its *voters*, who decide on a failover: the machines with a Sentinel, or a cluster's primaries.
 
-/// By how many milliseconds the age of a Sentinel's connection can be too high. The server tells it in whole seconds.
-const ROUNDING: u64 = 1_000;
+use crate::time::Span;
+
+/// By how much the age of a Sentinel's connection can be too high. The server tells it in whole seconds.
+const ROUNDING: Span = Span::from_secs(1);
 
 /// What a primary hears of one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,8 +12,8 @@ pub struct Voter {
     pub is_sentinel: bool,
     /// Whether nothing has come from it for seconds.
     pub is_silent: bool,
-    /// How many milliseconds ago that Sentinel has connected, or that primary has answered a ping.
-    pub age: u64,
+    /// How long ago that Sentinel has connected, or that primary has answered a ping.
+    pub age: Span,
 }
 
 pub(super) struct Voters<'a> {
@@ -30,7 +32,7 @@ impl Voters<'_> {
 
     /// Whether as many Sentinels have connected within this time as older ones are heard. The leader of a failover reconnects
     /// late, and one may be down.
-    pub(super) fn are_new(&self, within: u64) -> bool {
+    pub(super) fn are_new(&self, within: Span) -> bool {
         // A slow server takes even these for silent.
         let is_new = |voter: &Voter| voter.is_sentinel && voter.age < within + ROUNDING;
         let new = self.seen.iter().filter(|voter| is_new(voter)).count();
@@ -40,12 +42,12 @@ impl Voters<'_> {
     }
 
     /// Whether half of them have been connected for this time.
-    pub(super) fn have_watched(&self, time: u64) -> bool {
+    pub(super) fn have_watched(&self, time: Span) -> bool {
         2 * self.heard(|voter| !voter.is_sentinel || voter.age >= time + ROUNDING) >= self.count
     }
 
     /// Whether most primaries have answered a ping within this time. They would have told a replaced primary of its successor.
-    pub(super) fn have_answered(&self, within: u64) -> bool {
+    pub(super) fn have_answered(&self, within: Span) -> bool {
         2 * self.heard(|voter| !voter.is_sentinel && voter.age < within) > self.count
     }
 
