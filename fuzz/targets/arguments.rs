@@ -122,7 +122,7 @@ fn read(kind: u8, args: &mut Args<'_>) -> Result<(), Error> {
     assert!((1..=512).contains(&owner.len()));
     if kind & 2 == 0 {
         // A lease runs to the end of its last millisecond.
-        assert!((2..=server::settings::MAX_TTL.get() + 1).contains(&args.ttl()?.get()));
+        assert!((2..=server::settings::MAX_TTL.get() + 1).contains(&args.ttl()?.get().as_millis()));
     }
     if kind & 4 == 0 {
         args.fence("token")?;
@@ -133,7 +133,7 @@ fn read(kind: u8, args: &mut Args<'_>) -> Result<(), Error> {
     let limit = options.limit.and_then(|limit| limit.get());
     assert!((1..=limit.unwrap_or(1)).contains(&options.mode()?.permits()));
     assert!(!options.all || options.hold.is_none());
-    assert!(options.wait.is_none_or(|wait| wait < 1 << 53));
+    assert!(options.wait.is_none_or(|wait| wait.as_millis() < 1 << 53));
     assert!(options.via.is_none_or(|via| (1..1 << 53).contains(&via.request) && !options.session));
     assert!(options.reclaim.is_none() || !options.session);
     assert!(options.holding.len() <= 64);

@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use redislock_core::record::{Timing, decode_lock, encode_lock};
-use redislock_core::{Millis, Mode, Offset};
+use redislock_core::{Mode, Moment, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(lock) = decode_lock(bytes, Offset(0)) else { return };
@@ -18,7 +18,8 @@ fuzz_target!(|bytes: &[u8]| {
     }
     // What has arrived from another server can be stored and read again.
     for now in [0, 1 << 41, u64::MAX] {
-        let arrived = decode_lock(bytes, Timing::transfer(Offset(0), Millis(now))).expect("the same bytes");
+        let arrived = decode_lock(bytes, Timing::transfer(Offset(0), Moment::from_millis(now)))
+            .expect("the same bytes");
         let stored = encode_lock(&arrived, Offset(0));
         assert_eq!(decode_lock(&stored, Offset(0)).map(|lock| lock.len()), Ok(lock.len()));
     }

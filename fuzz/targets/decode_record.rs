@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use redislock_core::record::{Timing, decode_record, encode_record};
-use redislock_core::{Applied, Arbiter, Change, Millis, Offset};
+use redislock_core::{Applied, Arbiter, Change, Moment, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(record) = decode_record(bytes, Offset(0)) else { return };
@@ -14,7 +14,8 @@ fuzz_target!(|bytes: &[u8]| {
     assert!(bytes[0] < 3 || again[9..] == bytes[9..], "a second encoding of the same record");
     // What a replica writes into its own AOF can be read again.
     for now in [0, 1 << 41, u64::MAX] {
-        let arrived = decode_record(bytes, Timing::transfer(Offset(0), Millis(now))).expect("the same bytes");
+        let arrived = decode_record(bytes, Timing::transfer(Offset(0), Moment::from_millis(now)))
+            .expect("the same bytes");
         encode_record(&mut again, &arrived, Offset(0));
         assert!(decode_record(&again, Offset(0)).is_ok());
     }

@@ -4,10 +4,10 @@
 use crc::{CRC_32_ISCSI, Crc};
 use libfuzzer_sys::fuzz_target;
 use redislock_core::lease_file::{Boot, Doubt, LeaseFile, Storage, UNIT};
-use redislock_core::{KeyBuf, Millis, Offset, Owner};
+use redislock_core::{KeyBuf, Moment, Offset, Owner, Span};
 use std::hash::RandomState;
 
-const NOW: Millis = Millis(1 << 40);
+const NOW: Moment = Moment::from_millis(1 << 40);
 
 struct Disk(Vec<u8>);
 
@@ -49,7 +49,12 @@ fn framed(input: &[u8]) -> Vec<u8> {
 
 /// Starts from a file, and returns why it has a quarantine and which leases it recovers.
 fn start(disk: &mut Disk) -> (Option<Doubt>, Vec<(KeyBuf, Owner)>) {
-    let mut file = LeaseFile::new(Boot::new(b"1", Millis(1_000)), 30_000, RandomState::new(), |_| 0);
+    let mut file = LeaseFile::new(
+        Boot::new(b"1", Moment::from_millis(1_000)),
+        Span::from_secs(30),
+        RandomState::new(),
+        |_| 0,
+    );
     let Disk(bytes) = &*disk;
     let mut units = bytes.chunks(UNIT);
 

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::lock::HOLDS_MAX;
-use crate::time::Millis;
+use crate::time::Moment;
+use crate::time::shorthand::ms;
 use proptest::prelude::*;
 use std::string::ToString;
 use std::vec;
@@ -21,8 +22,8 @@ fn mode() -> impl Strategy<Value = Mode> {
 }
 
 /// Times that don't overflow when a test applies two offsets to them.
-fn time() -> impl Strategy<Value = Millis> {
-    (3_000_000_000_u64..4_000_000_000_000).prop_map(Millis)
+fn time() -> impl Strategy<Value = Moment> {
+    (3_000_000_000_u64..4_000_000_000_000).prop_map(Moment::from_millis)
 }
 
 fn lease() -> impl Strategy<Value = Lease> {
@@ -121,7 +122,9 @@ fn first_holder(owner: &[u8], change: Change) -> Vec<u8> {
         };
 
         bytes.extend(
-            [mode, holds.get().into(), fence.get(), deadline.get(), since.get()].map(first_number).concat(),
+            [mode, holds.get().into(), fence.get(), deadline.as_millis(), since.as_millis()]
+                .map(first_number)
+                .concat(),
         );
     }
 
@@ -201,10 +204,11 @@ proptest! {
     /// The two servers have different steady clocks and different wall clocks.
     #[test]
     fn a_transfer_keeps_the_time_that_is_left(lease in lease(), left in 0..1_000_000_000_u64, arrival in time(), here in offset(), there in offset()) {
-        let lease = Lease { since: lease.deadline.minus(2 * left), ..lease };
+        let left = ms(left);
+        let lease = Lease { since: lease.deadline.minus(left.times(2)), ..lease };
         let sending = Timing::transfer(here, lease.deadline.minus(left));
         let receiving = Timing::transfer(there, arrival);
-        let arrived = Lease { deadline: arrival.plus(1 + left), since: arrival.plus(1).minus(left), ..lease };
+        let arrived = Lease { deadline: arrival.plus(ms(1) + left), since: arrival.plus(ms(1)).minus(left), ..lease };
 
         let bytes = encode_lock(&Lock::new(Owner::checked(b"A"), lease), sending);
         prop_assert_eq!(decode_lock(&bytes, receiving), Ok(Lock::new(Owner::checked(b"A"), arrived)));
@@ -288,7 +292,14 @@ proptest! {
 
 fn lease_of(mode: Mode) -> Lease {
     let fence = Fence::new(300).unwrap();
-    Lease { mode, holds: Holds::ONE, fence, deadline: Millis(7), since: Millis(5), client: None }
+    Lease {
+        mode,
+        holds: Holds::ONE,
+        fence,
+        deadline: Moment::from_millis(7),
+        since: Moment::from_millis(5),
+        client: None,
+    }
 }
 
 /// A holder as it is encoded: fence, deadline, start, holds, mode, owner.
@@ -319,7 +330,7 @@ fn the_encoding_of_version_3_stays_as_it_is() {
         &[0, 0, 0, 0],                // mode
         &[1, 0, b'A'],                // owner
     ];
-    assert_eq!(encode_lock(&lock, Timing::transfer(Offset(1), Millis(6))), bytes.concat());
+    assert_eq!(encode_lock(&lock, Timing::transfer(Offset(1), Moment::from_millis(6))), bytes.concat());
     let mut lock = Lock::new(Owner::checked(b"B"), lease_of(Mode::Shared(Limit::NONE)));
     lock.set(b"A", lease_of(Mode::Shared(Limit::new(3).unwrap())));
     let holders = [holder(300, 7, 5, 1, 3, b"A"), holder(300, 7, 5, 1, u32::MAX, b"B")];

@@ -6,7 +6,8 @@ use crate::key::{Db, Key, KeyBuf};
 use crate::lock::{Limit, Mode};
 use crate::request::{AcquireKind, AcquireParams, AcquireRequest, AcquireResult, ReleaseScope, User, Wait};
 use crate::session::Client;
-use crate::time::{Millis, Now, Ttl};
+use crate::time::shorthand::{ms, secs};
+use crate::time::{Moment, Now, Span, Ttl};
 use std::format;
 use std::ops::Range;
 use std::string::String;
@@ -32,13 +33,13 @@ fn owner(number: usize) -> String {
     format!("owner-{number}")
 }
 
-fn ttl(millis: u64) -> Ttl {
-    Ttl::new(millis).unwrap()
+fn ttl(length: Span) -> Ttl {
+    Ttl::new(length).unwrap()
 }
 
 impl Server {
     fn new() -> Self {
-        let now = Now { at: Millis(0), wall_micros: 0 };
+        let now = Now { at: Moment::START, wall_micros: 0 };
         Self { arbiter: Arbiter::new(100_000), memory: Memory::default(), now, mode: Mode::Exclusive }
     }
 
@@ -50,25 +51,25 @@ impl Server {
         &mut self,
         owner: &str,
         numbers: Range<usize>,
-        millis: u64,
+        length: Span,
         session: Option<u64>,
         wait: Option<Wait>,
     ) -> AcquireResult {
         let (keys, session) = (keys(numbers), session.and_then(Client::bound));
         let names: Vec<Key<'_>> = keys.iter().map(KeyBuf::as_key).collect();
         let (mode, kind) = (self.mode, AcquireKind::Acquire);
-        let params = AcquireParams { ttl: ttl(millis), mode, names_permits: false, client: session, kind };
+        let params = AcquireParams { ttl: ttl(length), mode, names_permits: false, client: session, kind };
         self.transact(|step| step.acquire(&AcquireRequest::new(&names, owner.as_bytes(), &params, wait)))
             .unwrap()
     }
 
     fn hold(&mut self, owner: &str, numbers: Range<usize>) {
-        assert!(matches!(self.ask(owner, numbers, 1_000, None, None), AcquireResult::Granted(_)));
+        assert!(matches!(self.ask(owner, numbers, secs(1), None, None), AcquireResult::Granted(_)));
     }
 
     fn wait(&mut self, owner: &str, numbers: Range<usize>) {
         let wait = Some(Wait { until: None, user: User(0) });
-        assert!(matches!(self.ask(owner, numbers, 1_000, None, wait), AcquireResult::Queued(_)));
+        assert!(matches!(self.ask(owner, numbers, secs(1), None, wait), AcquireResult::Queued(_)));
     }
 
     /// Renews one lease after the other, in one transaction.
@@ -76,7 +77,7 @@ impl Server {
         let keys = keys(numbers);
         self.transact(|step| {
             for key in &keys {
-                assert!(step.renew(key.as_key(), owner.as_bytes(), ttl(2_000), None).unwrap().is_some());
+                assert!(step.renew(key.as_key(), owner.as_bytes(), ttl(secs(2)), None).unwrap().is_some());
             }
         });
     }
@@ -126,7 +127,7 @@ fn renew_beside_leases_of_other_sessions() {
         let mut server = Server::new();
 
         for number in 0..=others {
-            server.ask(&owner(number), number..number + 1, 1_000, Some(number as u64 + 1), None);
+            server.ask(&owner(number), number..number + 1, secs(1), Some(number as u64 + 1), None);
         }
 
         server.cost(|server| server.renew(&owner(0), 0..1))
@@ -214,15 +215,15 @@ fn waits_that_end_by_their_timeout() {
     server.hold("A", 0..100);
 
     for number in 0..2_000 {
-        let wait = Some(Wait { until: Some(Millis(10)), user: User(0) });
+        let wait = Some(Wait { until: Some(Moment::from_millis(10)), user: User(0) });
         let key = number % 100;
         assert!(matches!(
-            server.ask(&owner(number), key..key + 1, 100, None, wait),
+            server.ask(&owner(number), key..key + 1, ms(100), None, wait),
             AcquireResult::Queued(_)
         ));
     }
 
-    server.now.at = Millis(10);
+    server.now.at = Moment::from_millis(10);
     assert!(!server.arbiter.has_work(server.now.at));
 
     while !server.arbiter.queues().is_empty() {
@@ -240,11 +241,11 @@ fn a_request_while_leases_at_other_keys_are_over() {
         server.hold("A", 0..1);
 
         for number in 1..=others {
-            server.ask(&owner(number), number..number + 1, 10, None, None);
+            server.ask(&owner(number), number..number + 1, ms(10), None, None);
             server.wait(&format!("waiter-{number}"), number..number + 1);
         }
 
-        server.now.at = Millis(10);
+        server.now.at = Moment::from_millis(10);
         let cost = server.cost(|server| server.renew("A", 0..1));
         assert!(server.arbiter.take_completions().is_empty());
 

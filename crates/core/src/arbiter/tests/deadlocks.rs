@@ -14,13 +14,14 @@ use crate::request::{
     AcquireKind, AcquireParams, AcquireRequest, AcquireResult, Completion, Fault, Outcome, ReleaseScope,
     User, Wait, WaiterId,
 };
-use crate::time::{Millis, Now, Ttl};
+use crate::time::shorthand::ms;
+use crate::time::{Moment, Now, Ttl};
 use std::collections::{BTreeMap, BTreeSet};
 use std::println;
 use std::vec;
 use std::vec::Vec;
 
-const NOW: Now = Now { at: Millis(1), wall_micros: 1 };
+const NOW: Now = Now { at: Moment::from_millis(1), wall_micros: 1 };
 
 /// The arbiter and the model of one history. No time passes, so only releases free a lock.
 struct History {
@@ -35,7 +36,7 @@ struct History {
 impl History {
     fn new() -> Self {
         let mut model = Model::new(1_000);
-        model.now = NOW.at.get();
+        model.now = NOW.at.as_millis();
         Self {
             arbiter: Arbiter::new(1_000),
             memory: Memory::default(),
@@ -54,7 +55,7 @@ impl History {
         let name = [b'A' + request.owner];
         let keys: Vec<Key<'_>> = request.keys.iter().map(|number| key(*number)).collect();
         let params = AcquireParams {
-            ttl: Ttl::new(request.ttl).unwrap(),
+            ttl: Ttl::new(ms(request.ttl)).unwrap(),
             mode: mode(request.kind),
             names_permits: request.kind.permits() > 1,
             client: None,

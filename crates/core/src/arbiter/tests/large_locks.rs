@@ -8,14 +8,15 @@ use crate::request::{
     AcquireKind, AcquireParams, AcquireRequest, AcquireResult, Completion, Fault, Outcome, ReleaseScope,
     User, Wait, WaiterId,
 };
-use crate::time::{Millis, Now, Ttl};
+use crate::time::shorthand::ms;
+use crate::time::{Moment, Now, Span, Ttl};
 use std::format;
 use std::string::String;
 use std::time::{Duration, Instant};
 use std::vec::Vec;
 
 const KEY: Key<'static> = Key { db: Db(0), name: b"k" };
-const TTL: u64 = 1_000_000;
+const TTL: Span = Span::from_secs(1_000);
 
 struct Server {
     arbiter: Arbiter,
@@ -25,7 +26,7 @@ struct Server {
 
 impl Server {
     fn new() -> Self {
-        let now = Now { at: Millis(0), wall_micros: 0 };
+        let now = Now { at: Moment::START, wall_micros: 0 };
         Self { arbiter: Arbiter::new(100_000), memory: Memory::default(), now }
     }
 
@@ -81,7 +82,7 @@ fn semaphore(holders: usize) -> Server {
     let mode = Mode::Shared(Limit::new(20_000).unwrap());
 
     for number in 0..holders {
-        server.now.at = server.now.at.plus(1);
+        server.now.at = server.now.at.plus(ms(1));
         assert!(matches!(
             server.ask(&name(number), mode, AcquireKind::Acquire, false),
             Ok(AcquireResult::Granted(_))
@@ -110,7 +111,7 @@ fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
                 ));
             },
             &mut |server| {
-                let ttl = Ttl::new(TTL + round).unwrap();
+                let ttl = Ttl::new(TTL + ms(round)).unwrap();
                 let renewed = transact(&mut server.arbiter, &mut server.memory, server.now, |step| {
                     step.renew(KEY, middle.as_bytes(), ttl, None)
                 });

@@ -14,7 +14,8 @@ use crate::request::{
     ReleaseScope, RequestId, User, Wait,
 };
 use crate::session::Client;
-use crate::time::{Millis, Now};
+use crate::time::shorthand::{ms, secs};
+use crate::time::{Moment, Now, Span};
 use crate::uptime::HEARTBEAT;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -24,18 +25,18 @@ use std::{format, vec};
 
 const KEY: Key<'static> = Key { db: Db(0), name: b"k" };
 const USER: User = User(0);
-const TTL: u64 = 10_000;
+const TTL: Span = Span::from_secs(10);
 
 /// The server, as the shell drives it.
 struct Server {
     arbiter: Arbiter,
     memory: Memory,
-    now: Millis,
+    now: Moment,
 }
 
 impl Server {
     fn new() -> Self {
-        Self { arbiter: Arbiter::new(10_000), memory: Memory::default(), now: Millis(0) }
+        Self { arbiter: Arbiter::new(10_000), memory: Memory::default(), now: Moment::START }
     }
 
     fn moment(&self) -> Now {
@@ -120,19 +121,19 @@ impl Server {
         self.deliver(read)
     }
 
-    fn pass(&mut self, mut millis: u64) {
-        while millis > HEARTBEAT {
-            millis -= HEARTBEAT;
+    fn pass(&mut self, mut time: Span) {
+        while time > HEARTBEAT {
+            time -= HEARTBEAT;
             self.now = self.now.plus(HEARTBEAT);
             self.arbiter.expire_mailboxes(self.now);
         }
 
-        self.stall(millis);
+        self.stall(time);
     }
 
     /// Time passes, and no timer fires before its end.
-    fn stall(&mut self, millis: u64) {
-        self.now = self.now.plus(millis);
+    fn stall(&mut self, time: Span) {
+        self.now = self.now.plus(time);
         self.drain();
     }
 
@@ -170,9 +171,9 @@ fn two_waiters() -> (Server, MailboxId, MailboxId) {
 
 /// Lets the mailboxes other than this one expire.
 fn outlive_others(server: &mut Server, mailbox: MailboxId) {
-    server.pass(IDLE_MAX - 1);
+    server.pass(IDLE_MAX - ms(1));
     server.read(mailbox, 0).unwrap();
-    server.pass(1);
+    server.pass(ms(1));
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn a_lease_counts_from_the_arrival_of_the_read() {
     let read = server.begin_read(mailbox, 0, 1).unwrap();
     assert!(server.arbiter.mailboxes_mut().block(read, READ_MAX));
 
-    server.pass(700);
+    server.pass(ms(700));
     server.release("A");
 
     assert_eq!(server.arbiter.mailboxes_mut().take_woken(), [read]);
@@ -189,18 +190,18 @@ fn a_lease_counts_from_the_arrival_of_the_read() {
     assert!(
         matches!(
             outcomes[..],
-            [DeliveryItem { request: RequestId(2), outcome: Outcome::Granted(_), lease: 10_700 }]
+            [DeliveryItem { request: RequestId(2), outcome: Outcome::Granted(_), lease }] if lease == ms(10_700)
         ),
         "{outcomes:?}"
     );
 
     // The next read did not get that reply, and is told what is left.
-    server.pass(1_000);
+    server.pass(secs(1));
     let outcomes = server.read(mailbox, 0).unwrap().outcomes;
     assert!(
         matches!(
             outcomes[..],
-            [DeliveryItem { request: RequestId(2), outcome: Outcome::Granted(_), lease: 9_000 }]
+            [DeliveryItem { request: RequestId(2), outcome: Outcome::Granted(_), lease }] if lease == secs(9)
         ),
         "{outcomes:?}"
     );
@@ -227,10 +228,10 @@ fn a_read_reports_the_shortest_lease_of_a_grant_with_several_keys() {
 
         let now = server.moment();
         transact(&mut server.arbiter, &mut server.memory, now, |step| {
-            step.renew(shortened, b"B", Lease::length(300).unwrap(), None).unwrap();
+            step.renew(shortened, b"B", Lease::length(ms(300)).unwrap(), None).unwrap();
         });
 
-        assert_eq!(server.read(mailbox, 0).unwrap().outcomes[0].lease, 300);
+        assert_eq!(server.read(mailbox, 0).unwrap().outcomes[0].lease, ms(300));
     }
 }
 
@@ -286,10 +287,10 @@ fn a_mailbox_expires_sooner_after_its_connection_has_closed() {
     assert!(server.arbiter.mailboxes_mut().block(read, READ_MAX));
     assert!(server.arbiter.mailboxes_mut().disconnected(Client::new(7).unwrap(), server.now));
 
-    server.pass(DISCONNECTED_MAX - 1);
+    server.pass(DISCONNECTED_MAX - ms(1));
     assert_eq!(server.arbiter.queues().len(), 2);
 
-    server.pass(1);
+    server.pass(ms(1));
     assert_eq!(server.arbiter.queues().len(), 1);
 }
 
@@ -300,7 +301,7 @@ fn reserved_for_b() -> (Server, MailboxId, MailboxId) {
     server.arbiter.mailboxes_mut().disconnected(Client::new(7).unwrap(), server.now);
 
     server.release("A");
-    server.pass(DISCONNECTED_MAX - 1);
+    server.pass(DISCONNECTED_MAX - ms(1));
     assert_eq!(server.holder(), None);
 
     (server, first, second)
@@ -310,7 +311,7 @@ fn reserved_for_b() -> (Server, MailboxId, MailboxId) {
 fn a_key_is_reserved_for_a_disconnected_reader_until_its_mailbox_expires() {
     let (mut server, ..) = reserved_for_b();
 
-    server.pass(1);
+    server.pass(ms(1));
     assert_eq!(server.holder().as_deref(), Some("C"));
 }
 
@@ -332,15 +333,15 @@ fn a_reserved_key_goes_to_an_owner_that_asks_with_another_mailbox() {
 
 #[test]
 fn a_stall_of_any_length_leaves_a_reader_its_time() {
-    for stall in [IDLE_MAX - 1, IDLE_MAX, 100 * IDLE_MAX] {
+    for stall in [IDLE_MAX - ms(1), IDLE_MAX, IDLE_MAX.times(100)] {
         let (mut server, first, second) = two_waiters();
         server.release("A");
 
         server.stall(stall);
-        server.pass(IDLE_MAX - 1_000);
+        server.pass(IDLE_MAX - secs(1));
         assert!(server.read(first, 0).is_ok());
 
-        server.pass(1_000);
+        server.pass(secs(1));
         assert_eq!(server.read(second, 0), Err(Fault::NoMailbox));
     }
 }
@@ -426,10 +427,10 @@ fn mailboxes_that_nobody_reads_stop_at_twice_the_limit() {
 /// A message on its way. `sent` is when the client sent the request or the read.
 #[derive(Clone, Debug)]
 enum Message {
-    Acquire { process: usize, owner: String, mailbox: MailboxId, request: u64, sent: Millis },
-    Reply { process: usize, request: u64, answer: Result<AcquireResult, Fault>, sent: Millis },
-    Read { process: usize, mailbox: MailboxId, cursor: u64, sent: Millis },
-    Delivery { process: usize, mailbox: MailboxId, delivery: Result<Delivery, Fault>, sent: Millis },
+    Acquire { process: usize, owner: String, mailbox: MailboxId, request: u64, sent: Moment },
+    Reply { process: usize, request: u64, answer: Result<AcquireResult, Fault>, sent: Moment },
+    Read { process: usize, mailbox: MailboxId, cursor: u64, sent: Moment },
+    Delivery { process: usize, mailbox: MailboxId, delivery: Result<Delivery, Fault>, sent: Moment },
 }
 
 /// A task that wants the lock once.
@@ -438,7 +439,7 @@ struct Task {
     owner: String,
     request: u64,
     /// Until when it believes that it holds the lock.
-    deadline: Option<Millis>,
+    deadline: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -458,7 +459,7 @@ enum Step {
     Arrive(usize),
     Repeat(usize),
     Lose(usize),
-    Pass(u64),
+    Pass(Span),
 }
 
 const PROCESSES: usize = 3;
@@ -468,7 +469,7 @@ struct World {
     processes: Vec<Process>,
     network: Vec<Message>,
     /// The blocked reads: their process, and when it sent them.
-    blocked: BTreeMap<Read, (usize, Millis)>,
+    blocked: BTreeMap<Read, (usize, Moment)>,
     last_number: u64,
     grants: usize,
 }
@@ -530,7 +531,7 @@ impl World {
                     self.network.remove(index);
                 }
             }
-            Step::Pass(millis) => self.server.pass(*millis),
+            Step::Pass(time) => self.server.pass(*time),
         }
 
         self.answer_reads();
@@ -606,7 +607,7 @@ impl World {
     }
 
     /// A request was granted until this time, or must be sent again.
-    fn end_request(&mut self, process: usize, request: u64, deadline: Option<Millis>) {
+    fn end_request(&mut self, process: usize, request: u64, deadline: Option<Moment>) {
         let tasks = &mut self.processes[process].tasks;
         let Some(task) = tasks.iter().position(|task| task.request == request && task.deadline.is_none())
         else {
@@ -658,7 +659,7 @@ impl World {
             }
 
             (0..PROCESSES).for_each(|process| self.step(&Step::Release(process)));
-            self.step(&Step::Pass(1_000));
+            self.step(&Step::Pass(secs(1)));
         }
 
         panic!("tasks wait for ever: {:?}", self.processes);
@@ -675,7 +676,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         16 => (0..4_usize).prop_map(Step::Arrive),
         2 => (0..8_usize).prop_map(Step::Repeat),
         2 => (0..8_usize).prop_map(Step::Lose),
-        3 => (1..3_000_u64).prop_map(Step::Pass),
+        3 => (1..3_000_u64).prop_map(ms).prop_map(Step::Pass),
     ];
 
     proptest::collection::vec(step, 0..200)

@@ -6,12 +6,19 @@ use crate::arbiter::Arbiter;
 use crate::fence::Fence;
 use crate::lock::{Change, Holds, Lease, Limit, Mode};
 use crate::record::Record;
-use crate::time::Millis;
+use crate::time::Moment;
 use proptest::prelude::*;
 
 fn lease(mode: Mode, fence: u64, deadline: u64) -> Lease {
     let fence = Fence::new(fence).unwrap();
-    Lease { mode, holds: Holds::ONE, fence, deadline: Millis(deadline), since: Millis(0), client: None }
+    Lease {
+        mode,
+        holds: Holds::ONE,
+        fence,
+        deadline: Moment::from_millis(deadline),
+        since: Moment::START,
+        client: None,
+    }
 }
 
 fn record(owner: &[u8], counter: u64, change: Change) -> Record<'_> {

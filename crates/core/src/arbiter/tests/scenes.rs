@@ -15,7 +15,8 @@ use crate::request::{
     WaiterId,
 };
 use crate::seeds::seeds;
-use crate::time::{Millis, Now, Ttl};
+use crate::time::shorthand::ms;
+use crate::time::{Moment, Now, Ttl};
 use std::collections::{BTreeMap, BTreeSet};
 use std::string::{String, ToString};
 use std::vec::Vec;
@@ -186,7 +187,7 @@ impl Scene {
         Self {
             arbiter: Arbiter::new(1_000_000),
             memory: Memory::default(),
-            now: Now { at: Millis(1), wall_micros: 0 },
+            now: Now { at: Moment::from_millis(1), wall_micros: 0 },
             reference: Reference::default(),
             checks_each_victim,
             has_second_owner: BTreeSet::new(),
@@ -240,7 +241,7 @@ impl Scene {
             limit => Mode::Shared(Limit::new(limit as u32).unwrap()),
         };
         let params = AcquireParams {
-            ttl: Ttl::new(1 << 40).unwrap(),
+            ttl: Ttl::new(ms(1 << 40)).unwrap(),
             mode,
             names_permits: false,
             client: None,
@@ -301,7 +302,7 @@ impl Scene {
 
     /// Lets a millisecond pass, and runs the deferred work once.
     fn tick(&mut self) {
-        self.now.at = self.now.at.plus(1);
+        self.now.at = self.now.at.plus(ms(1));
         self.arbiter.hand_off_due(&mut self.memory, self.now);
 
         for completion in self.arbiter.take_completions() {
@@ -404,7 +405,7 @@ fn every_cycle_is_reported_and_no_other_wait_when_the_budget_is_used_up() {
 
     for seed in seeds(100 * u64::from(depth())) {
         let mut scene = Scene::new(true);
-        scene.arbiter.deadlocks.use_up_budget(scene.now.at.plus(10));
+        scene.arbiter.deadlocks.use_up_budget(scene.now.at.plus(ms(10)));
 
         let shape = scene.play(seed, 250);
         scene.finish_searches();
@@ -474,7 +475,7 @@ fn one_owner_that_waits_for_thousands_of_keys_needs_no_deferred_search() {
 #[test]
 fn a_small_cycle_and_a_second_upgrade_are_refused_at_once_without_any_budget() {
     let mut scene = Scene::new(true);
-    scene.arbiter.deadlocks.use_up_budget(Millis(1_000));
+    scene.arbiter.deadlocks.use_up_budget(Moment::from_millis(1_000));
 
     for task in 0..3 {
         scene.hold(&Request { task, keys: vec![task], limit: 1 });
@@ -487,7 +488,7 @@ fn a_small_cycle_and_a_second_upgrade_are_refused_at_once_without_any_budget() {
     let key = [Key { db: Db(0), name: b"shared" }];
     let mut reenter = |owner: usize, mode| {
         let params = AcquireParams {
-            ttl: Ttl::new(100).unwrap(),
+            ttl: Ttl::new(ms(100)).unwrap(),
             mode,
             names_permits: false,
             client: None,
@@ -548,7 +549,7 @@ fn a_deferred_search_counts_as_work_from_when_it_is_due() {
     scene.wait(&Request::exclusive(1, 0));
 
     let due = scene.arbiter.deadlocks.due().unwrap();
-    assert!(!scene.arbiter.has_work(due.minus(1)));
+    assert!(!scene.arbiter.has_work(due.minus(ms(1))));
     assert!(scene.arbiter.has_work(due));
 }
 

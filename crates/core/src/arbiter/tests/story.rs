@@ -44,7 +44,8 @@ use crate::lock::{Holds, Lease};
 use crate::log::BreakCause;
 use crate::owner::Owner;
 use crate::request::{AcquireKind, AcquireRequest, AcquireResult, Completion, Grant, Outcome, WaiterId};
-use crate::time::{Millis, Now};
+use crate::time::shorthand::ms;
+use crate::time::{Moment, Now, Span};
 use parse::{Request, key, number};
 use std::collections::BTreeMap;
 use std::string::{String, ToString};
@@ -83,7 +84,7 @@ impl Server {
         Self {
             arbiter: Arbiter::new(1_000),
             memory: Memory::default(),
-            now: Now { at: Millis(0), wall_micros: 0 },
+            now: Now { at: Moment::START, wall_micros: 0 },
             waiters: BTreeMap::new(),
             hand_offs: BTreeMap::new(),
         }
@@ -98,7 +99,7 @@ impl Server {
         let mut results = Vec::new();
         match *step {
             [time] if time.starts_with('@') => {
-                self.now.at = Millis(number(time.trim_matches(['@', '!'])));
+                self.now.at = Moment::from_millis(number(time.trim_matches(['@', '!'])));
                 if time.ends_with('!') {
                     return results;
                 }
@@ -215,7 +216,7 @@ impl Server {
             ["swap"] => self.swap_databases(),
             ["move", name] => self.migrate(key(name)),
             ["mirror", name] => self.arbiter.defer(DeferredEvent::TtlChanged(key(name))),
-            ["expire", name, length] => self.prolong(key(name), Some(number(length))),
+            ["expire", name, length] => self.prolong(key(name), Some(ms(number(length)))),
             ["persist", name] => self.prolong(key(name), None),
             ["far", name] => self.memory.far = name.bytes().next(),
             ["near"] => self.memory.far = None,
@@ -260,9 +261,9 @@ impl Server {
     }
 
     /// A story's lengths include the millisecond that the core adds to what a client asks for.
-    fn prolong(&mut self, key: KeyBuf, length: Option<u64>) {
-        let end = length.map(|length| self.now.at.plus(length - 1));
-        let prolongation = Prolongation::new(self.now.at, end, 999).unwrap();
+    fn prolong(&mut self, key: KeyBuf, length: Option<Span>) {
+        let end = length.map(|length| self.now.at.plus(length - ms(1)));
+        let prolongation = Prolongation::new(self.now.at, end, ms(999)).unwrap();
 
         self.arbiter.defer(DeferredEvent::Prolonged(key, prolongation));
     }
@@ -322,7 +323,12 @@ impl Server {
             ["stats"] => vec![format!("{:?}", self.arbiter.stats)],
             ["bound"] => vec![self.arbiter.bindings().to_string()],
             ["due"] => {
-                vec![self.arbiter.queues().next_due().map_or("never".into(), |due| due.get().to_string())]
+                vec![
+                    self.arbiter
+                        .queues()
+                        .next_due()
+                        .map_or("never".into(), |due| due.as_millis().to_string()),
+                ]
             }
             _ => return None,
         })
@@ -350,7 +356,7 @@ impl Server {
     fn describe_holder(&self, key: &KeyBuf, owner: &Owner, lease: &Lease) -> String {
         let mode = notation::mode(lease.mode);
         let token = notation::token(lease.fence);
-        let ttl = lease.deadline.since(self.now.at);
+        let ttl = lease.deadline.since(self.now.at).as_millis();
         let bound = self.arbiter.binding(key.as_key(), owner.as_bytes(), lease).map_or("", |_| " bound");
 
         format!("{owner:?} {mode} x{} {token} for {ttl}{bound}", lease.holds.get())

@@ -8,7 +8,8 @@ use crate::lock::{Limit, Mode};
 use crate::request::{
     AcquireKind, AcquireParams, AcquireRequest, AcquireResult, Fault, Outcome, ReleaseScope, User, Wait,
 };
-use crate::time::{Millis, Now, Ttl};
+use crate::time::shorthand::ms;
+use crate::time::{Moment, Now, Span, Ttl};
 use proptest::prelude::*;
 use std::vec::Vec;
 
@@ -21,7 +22,7 @@ struct Server {
 
 impl Server {
     fn new() -> Self {
-        let now = Now { at: Millis(1_000), wall_micros: 0 };
+        let now = Now { at: Moment::from_millis(1_000), wall_micros: 0 };
         Self { arbiter: Arbiter::new(100), memory: Memory::default(), now }
     }
 
@@ -34,7 +35,7 @@ impl Server {
     ) -> Result<AcquireResult, Fault> {
         let keys: Vec<Key<'_>> = keys.iter().map(|number| key(*number)).collect();
         let params = AcquireParams {
-            ttl: Ttl::new(100).unwrap(),
+            ttl: Ttl::new(ms(100)).unwrap(),
             mode: Mode::Exclusive,
             names_permits: false,
             client: None,
@@ -51,8 +52,8 @@ impl Server {
     }
 
     /// Lets time pass, and runs the deferred work whenever it is due.
-    fn pass(&mut self, millis: u64) {
-        let end = self.now.at.plus(millis);
+    fn pass(&mut self, time: Span) {
+        let end = self.now.at.plus(time);
 
         while let Some(due) = self.arbiter.queues().next_due().filter(|due| *due <= end) {
             self.now.at = self.now.at.max(due);
@@ -70,7 +71,7 @@ enum Step {
     OldReleases(u8),
     Acquire { owner: u8, keys: Vec<u8> },
     Release { owner: u8, key: u8 },
-    Pass(u64),
+    Pass(Span),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -81,7 +82,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => key.clone().prop_map(Step::OldReleases),
         4 => (owner.clone(), keys).prop_map(|(owner, keys)| Step::Acquire { owner, keys }),
         2 => (owner, key).prop_map(|(owner, key)| Step::Release { owner, key }),
-        3 => (0..8_u64).prop_map(Step::Pass),
+        3 => (0..8_u64).prop_map(ms).prop_map(Step::Pass),
     ]
 }
 
@@ -110,12 +111,12 @@ proptest! {
                         step.release(key(number), &[owner], ReleaseScope::One)
                     });
                 }
-                Step::Pass(millis) => server.pass(millis),
+                Step::Pass(time) => server.pass(time),
             }
 
             let mut later = server.clone();
             later.memory.slots.retain(|_, content| *content != Content::Foreign);
-            later.pass(5);
+            later.pass(ms(5));
             later.arbiter.take_completions();
             later.arbiter.queues.mark_all(None);
             later.arbiter.hand_off_due(&mut later.memory, later.now);
@@ -159,7 +160,7 @@ fn two_upgrades_make_a_cycle_whoever_the_users_are() {
     let mut server = Server::new();
 
     for owner in [b"A", b"B"] {
-        let (ttl, mode) = (Ttl::new(100).unwrap(), Mode::Shared(Limit::NONE));
+        let (ttl, mode) = (Ttl::new(ms(100)).unwrap(), Mode::Shared(Limit::NONE));
         let params =
             AcquireParams { ttl, mode, names_permits: false, client: None, kind: AcquireKind::Acquire };
         let now = server.now;
@@ -209,11 +210,11 @@ fn in_quarantine_holders_go_on_and_nobody_comes() {
     let mut server = Server::new();
     let reenter = AcquireKind::Reenter { hold: crate::lock::Holds::new(2) };
     assert!(matches!(server.acquire(0, b"A", None), Ok(AcquireResult::Granted(_))));
-    server.arbiter.quarantine = Some(Millis(1_050));
-    assert_eq!(server.acquire(1, b"B", None), Err(Fault::Quarantine(50)));
-    assert_eq!(server.acquire(0, b"B", Some(1)), Err(Fault::Quarantine(50)));
+    server.arbiter.quarantine = Some(Moment::from_millis(1_050));
+    assert_eq!(server.acquire(1, b"B", None), Err(Fault::Quarantine(ms(50))));
+    assert_eq!(server.acquire(0, b"B", Some(1)), Err(Fault::Quarantine(ms(50))));
     assert!(matches!(server.ask(&[0], b"A", reenter, None), Ok(AcquireResult::Granted(_))));
-    server.now.at = Millis(1_050);
+    server.now.at = Moment::from_millis(1_050);
     assert!(matches!(server.acquire(1, b"B", None), Ok(AcquireResult::Granted(_))));
 }
 

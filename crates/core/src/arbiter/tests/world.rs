@@ -19,7 +19,7 @@ use crate::owner::Owner;
 use crate::request::{
     AcquireRequest, AcquireResult, Completion, Fault, Grant, Outcome, Renewal, User, Wait, WaiterId,
 };
-use crate::time::{Millis, Now, Ttl};
+use crate::time::{Moment, Now, Span, Ttl};
 use std::collections::BTreeMap;
 use std::vec::Vec;
 
@@ -135,7 +135,7 @@ impl World {
 
     fn now(&self) -> Now {
         // The wall clock is slow, so that some tokens come from it, and others from the counter.
-        Now { at: Millis(self.model.now), wall_micros: 1_000 + self.model.now / 8 }
+        Now { at: Moment::from_millis(self.model.now), wall_micros: 1_000 + self.model.now / 8 }
     }
 
     fn transact<T>(&mut self, request: impl FnOnce(&mut Transaction<'_, Memory>) -> T) -> T {
@@ -163,7 +163,9 @@ impl World {
         let keys: Vec<Key<'_>> = request.keys.iter().copied().map(key).collect();
         let params = acquire_params(request);
         let now = self.now().at;
-        let wait = request.wait.map(|wait| Wait { until: wait.map(|wait| now.plus(wait)), user: User(0) });
+        let wait = request
+            .wait
+            .map(|wait| Wait { until: wait.map(|wait| now.plus(Span::from_millis(wait))), user: User(0) });
 
         let actual = self.transact(|step| step.acquire(&AcquireRequest::new(&keys, &name, &params, wait)));
         self.match_completions();
@@ -222,7 +224,8 @@ impl World {
 
     fn renew(&mut self, owner: u8, key_number: u8, ttl: u64, session: Option<u8>, only_extends: bool) {
         let client = session.map(session_client);
-        let renewal = Renewal { ttl: Ttl::new(ttl).unwrap(), client, reclaim: None, only_extends };
+        let renewal =
+            Renewal { ttl: Ttl::new(Span::from_millis(ttl)).unwrap(), client, reclaim: None, only_extends };
 
         let actual =
             self.transact(|step| step.renew_all(&[key(key_number)], &owner_name(owner), renewal, None));

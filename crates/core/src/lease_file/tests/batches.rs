@@ -7,6 +7,8 @@ use crate::lease_file::sweep::BATCH;
 use crate::lease_file::{LastSnapshot, Saved, Scope, UNIT};
 use crate::lock::{Change, Lease, Lock};
 use crate::owner::Owner;
+use crate::time::Span;
+use crate::time::shorthand::secs;
 use std::vec::Vec;
 
 const MANY: usize = 5 * BATCH;
@@ -70,7 +72,7 @@ fn filled(fill: impl FnOnce(&mut File)) -> (File, Disk) {
 fn assert_only_bystander_stays(mut file: File, mut disk: Disk) {
     write_in_batches(&mut file, &mut disk);
 
-    assert_eq!(keys_of(restarted(&disk, 0)), [(1, BYSTANDER.name.to_vec())]);
+    assert_eq!(keys_of(restarted(&disk, Span::ZERO)), [(1, BYSTANDER.name.to_vec())]);
 }
 
 #[test]
@@ -87,7 +89,7 @@ fn the_second_snapshot_after_many_ends_erases_in_batches() {
 #[test]
 fn a_first_replica_erases_in_batches() {
     let (mut file, disk) = filled(|file| {
-        let renewed = Lease { since: NOW.minus(10_000), ..lease(7, NOW, Q) };
+        let renewed = Lease { since: NOW.minus(secs(10)), ..lease(7, NOW, Q) };
 
         file.keep_short_leases(true);
         for_each_key(|key| file.note(key, b"anna", None, Change::Set(renewed), NOW, OFFSET));
@@ -123,7 +125,7 @@ fn a_full_sync_erases_in_batches() {
 #[test]
 fn a_replica_that_recovers_nothing_erases_in_batches() {
     let (_, disk) = filled(grant_many);
-    let mut file = restarted(&disk, 0);
+    let mut file = restarted(&disk, Span::ZERO);
 
     file.drop_unrecovered();
     grant(&mut file, BYSTANDER, LONG);
@@ -154,7 +156,7 @@ fn a_lease_that_is_granted_during_the_sweep_keeps_its_entry() {
     grant_many(&mut file);
     write_in_batches(&mut file, &mut disk);
 
-    assert_eq!(keys_of(restarted(&disk, 0)).len(), MANY + 1);
+    assert_eq!(keys_of(restarted(&disk, Span::ZERO)).len(), MANY + 1);
 }
 
 #[test]
@@ -204,13 +206,13 @@ fn a_sweep_zeroes_nothing_in_a_file_that_was_cut_meanwhile() {
     grant_many(&mut file);
     write_in_batches(&mut file, &mut disk);
 
-    assert_eq!(keys_of(restarted(&disk, 0)).len(), MANY);
+    assert_eq!(keys_of(restarted(&disk, Span::ZERO)).len(), MANY);
 }
 
 #[test]
 fn a_flush_before_the_recovery_leaves_nothing_of_its_database_to_recover() {
     let (_, disk) = filled(grant_many);
-    let mut file = restarted(&disk, 0);
+    let mut file = restarted(&disk, Span::ZERO);
 
     file.erase_scope(Scope::Database(Db(0)));
 

@@ -3,6 +3,7 @@
 use super::{Disk, KEY, LONG, NOW, Q, grant, keys_of, restarted, started};
 use crate::key::{Db, Key};
 use crate::lease_file::{Doubt, UNIT};
+use crate::time::Span;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::vec::Vec;
@@ -20,7 +21,7 @@ fn three_entries() -> Disk {
     disk
 }
 
-const LATER: u64 = 2 * Q;
+const LATER: Span = Q.times(2);
 
 /// Starts from a damaged file, and returns how many leases it has recovered.
 fn recovered_after_quarantine(mut disk: Disk) -> usize {
@@ -74,6 +75,6 @@ proptest! {
         grant(&mut file, Key { db: Db(db), name: &name }, LONG);
         disk.write(&mut file);
 
-        prop_assert_eq!(keys_of(restarted(&disk, 0)), Vec::from([(db, name)]));
+        prop_assert_eq!(keys_of(restarted(&disk, Span::ZERO)), Vec::from([(db, name)]));
     }
 }

@@ -6,6 +6,8 @@ use super::{
 use crate::fence::Fence;
 use crate::lease_file::{Data, LastSnapshot, Saved, UNIT};
 use crate::lock::{Change, Lease};
+use crate::time::Span;
+use crate::time::shorthand::ms;
 
 fn token(number: u64) -> Fence {
     Fence::new(number).unwrap()
@@ -19,7 +21,7 @@ fn release(file: &mut File, lease: Lease) {
 }
 
 /// A server has released the lease with the token 7 after a snapshot.
-fn released_after_snapshot(ttl: u64) -> (File, Disk) {
+fn released_after_snapshot(ttl: Span) -> (File, Disk) {
     let (mut file, disk) = started();
 
     grant(&mut file, KEY, ttl);
@@ -32,7 +34,7 @@ fn released_after_snapshot(ttl: u64) -> (File, Disk) {
 fn returns(file: &mut File, disk: &mut Disk, token: u64) -> bool {
     disk.write(file);
 
-    recovered(restarted(disk, 0), held_by_anna(lease(token, NOW, LONG)), Data::Dump).is_some()
+    recovered(restarted(disk, Span::ZERO), held_by_anna(lease(token, NOW, LONG)), Data::Dump).is_some()
 }
 
 #[test]
@@ -40,8 +42,8 @@ fn neither_a_short_nor_a_long_lease_returns_but_a_later_one_of_its_owner_stays()
     for ttl in [Q, LONG] {
         let (mut file, mut disk) = released_after_snapshot(ttl);
 
-        assert!(!returns(&mut file, &mut disk, 7), "{ttl}");
-        assert!(returns(&mut file, &mut disk, 8), "{ttl}");
+        assert!(!returns(&mut file, &mut disk, 7), "{ttl:?}");
+        assert!(returns(&mut file, &mut disk, 8), "{ttl:?}");
     }
 }
 
@@ -66,7 +68,7 @@ fn the_entry_stays_until_the_second_snapshot_after_the_end() {
 
     file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
     disk.write(&mut file);
-    assert!(!restarted(&disk, 0).has_unrecovered());
+    assert!(!restarted(&disk, Span::ZERO).has_unrecovered());
 }
 
 #[test]
@@ -102,7 +104,7 @@ fn a_full_sync_erases_the_entry_only_with_the_dump() {
         file.full_sync_succeeded(token(7), has_replaced_dump, NOW);
         disk.write(&mut file);
 
-        assert_eq!(restarted(&disk, 0).has_unrecovered(), !has_replaced_dump);
+        assert_eq!(restarted(&disk, Span::ZERO).has_unrecovered(), !has_replaced_dump);
     }
 }
 
@@ -112,7 +114,7 @@ fn a_lease_that_seems_younger_than_the_snapshot_is_known_by_its_token() {
     let (mut file, mut disk) = started();
     file.snapshot_began(token(7), LastSnapshot::Saved, NOW);
 
-    release(&mut file, lease(7, NOW.plus(5), Q));
+    release(&mut file, lease(7, NOW.plus(ms(5)), Q));
 
     assert!(!returns(&mut file, &mut disk, 7));
 }
@@ -120,7 +122,7 @@ fn a_lease_that_seems_younger_than_the_snapshot_is_known_by_its_token() {
 #[test]
 fn an_upgraded_lease_is_known_by_its_beginning() {
     let (mut file, mut disk) = started();
-    file.snapshot_began(token(7), LastSnapshot::Saved, NOW.plus(1));
+    file.snapshot_began(token(7), LastSnapshot::Saved, NOW.plus(ms(1)));
 
     release(&mut file, lease(9, NOW, Q));
 
@@ -134,7 +136,7 @@ fn the_entry_outlasts_idle_ticks_a_shutdown_without_saving_and_a_start() {
     assert!(file.stop(Saved { in_dump: false, ..saved(7) }, false, false));
     disk.write(&mut file);
 
-    let mut second = restarted(&disk, 0);
+    let mut second = restarted(&disk, Span::ZERO);
     second.loaded(Data::Dump, token(7), NOW);
     second.take_unrecovered(usize::MAX);
     second.tick(true, NOW);
@@ -147,7 +149,7 @@ fn snapshots_before_the_recovery_do_not_count() {
     let (mut file, mut disk) = released_after_snapshot(LONG);
     disk.write(&mut file);
 
-    let mut second = restarted(&disk, 0);
+    let mut second = restarted(&disk, Span::ZERO);
     second.loaded(Data::Dump, token(7), NOW);
     for _ in 0..3 {
         second.snapshot_began(token(7), LastSnapshot::Saved, NOW);
@@ -163,7 +165,7 @@ fn a_missing_entry_ends_no_lease_after_a_clean_restart() {
     file.stop(saved(7), true, false);
     disk.write(&mut file);
 
-    let mut second = restarted(&disk, 0);
+    let mut second = restarted(&disk, Span::ZERO);
     assert!(second.loaded(Data::Dump, token(7), NOW));
     assert!(returns(&mut second, &mut disk, 7));
 

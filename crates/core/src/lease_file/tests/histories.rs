@@ -10,7 +10,8 @@ use crate::lock::{Change, Lease, Limit, Mode};
 use crate::owner::Owner;
 use crate::quorum::tests::dice::Dice;
 use crate::seeds::seeds;
-use crate::time::Millis;
+use crate::time::shorthand::{ms, secs};
+use crate::time::{Moment, Span};
 use std::format;
 use std::vec::Vec;
 
@@ -95,8 +96,8 @@ struct Promise {
     name: u8,
     owner: Owner,
     lease: Lease,
-    changed: Millis,
-    protected_until: Millis,
+    changed: Moment,
+    protected_until: Moment,
     /// Whether the lease was renewed at an age above a second, and the machine has not booted since.
     is_renewed: bool,
     /// At the primary and at the replica.
@@ -120,7 +121,7 @@ struct World {
     releases: Vec<Release>,
     is_alone: bool,
     dice: Dice,
-    now: Millis,
+    now: Moment,
     grants: usize,
     harm: Option<Harm>,
 }
@@ -153,8 +154,8 @@ impl World {
         world
     }
 
-    fn pause(&self) -> u64 {
-        self.servers[PRIMARY].quorum.quarantine(self.now).map_or(0, |running| running.left)
+    fn pause(&self) -> Span {
+        self.servers[PRIMARY].quorum.quarantine(self.now).map_or(Span::ZERO, |running| running.left)
     }
 
     fn play(&mut self, step: Step) {
@@ -162,7 +163,7 @@ impl World {
             return;
         }
 
-        self.now = self.now.plus(2);
+        self.now = self.now.plus(ms(2));
         let (now, pause) = (self.now, self.pause());
         let is_recovering = self.servers[PRIMARY].is_recovering();
 
@@ -170,7 +171,7 @@ impl World {
             Step::Acquire => self.acquire(),
             Step::Renew | Step::Release => self.renew_or_release(step == Step::Renew),
             Step::Tick => self.servers.iter_mut().for_each(|server| server.tick(now)),
-            Step::Age => self.now = now.plus(self.dice.pick(&[300, Q / 3, Q / 3, Q + 1_100])),
+            Step::Age => self.now = now.plus(self.dice.pick(&[ms(300), Q / 3, Q / 3, Q + ms(1_100)])),
             Step::Flush => self.advance(PRIMARY, Stage::Written),
             Step::Sync => {
                 [PRIMARY, REPLICA].into_iter().for_each(|server| self.advance(server, Stage::Synced))
@@ -198,14 +199,14 @@ impl World {
             Step::FailOver { is_planned } => self.fail_over(is_planned),
         }
 
-        assert!(self.pause() <= Q, "a pause of {} ms", self.pause());
+        assert!(self.pause() <= Q, "a pause of {:?}", self.pause());
         if matches!(step, Step::Stop { saves: true } | Step::FailOver { is_planned: true }) && !is_recovering
         {
             assert!(self.pause() <= pause, "{step:?} has lost nothing, but costs a pause");
         }
     }
 
-    fn ttl(&mut self) -> u64 {
+    fn ttl(&mut self) -> Span {
         self.dice.pick(&[Q / 10, Q, LONG])
     }
 
@@ -226,7 +227,7 @@ impl World {
         let (now, ttl) = (self.now, self.ttl());
         let excludes = |other: &Lease| mode == Mode::Exclusive || other.mode == Mode::Exclusive;
 
-        if self.open(name).iter().any(|(_, lease)| excludes(lease)) || self.pause() > 0 {
+        if self.open(name).iter().any(|(_, lease)| excludes(lease)) || self.pause() > Span::ZERO {
             return;
         }
 
@@ -238,7 +239,7 @@ impl World {
         self.grants += 1;
 
         let owner = Owner::new(format!("client {}", self.grants).as_bytes()).unwrap();
-        self.promise(name, owner, Lease { mode, ..lease(now.get(), now, ttl) });
+        self.promise(name, owner, Lease { mode, ..lease(now.as_millis(), now, ttl) });
     }
 
     fn renew_or_release(&mut self, renews: bool) {
@@ -270,7 +271,7 @@ impl World {
         self.servers[PRIMARY].write(name, &owner, Change::Set(lease), self.now);
 
         let (changed, protected_until) = (self.now, self.now.plus(lease.left(self.now)));
-        let is_renewed = changed.since(lease.since) > 1_000;
+        let is_renewed = changed.since(lease.since) > secs(1);
         self.promises.push(Promise {
             name,
             owner,

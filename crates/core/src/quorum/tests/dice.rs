@@ -1,5 +1,6 @@
 //! Random choices for the searches.
 
+use crate::time::Span;
 use std::vec::Vec;
 
 /// SplitMix64, so that a seed means the same walk for ever.
@@ -19,6 +20,10 @@ impl Dice {
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
 
         (mixed >> 33) as usize % bound
+    }
+
+    pub(crate) fn span_below(&mut self, bound: Span) -> Span {
+        Span::from_millis(self.below(bound.as_millis() as usize) as u64)
     }
 
     /// True once in so many times.

@@ -3,13 +3,14 @@
 //! All short histories are tried. In none may a server grant while a lease runs that it has lost.
 
 use crate::quorum::{QuarantineMode, Quorum, Settings};
-use crate::time::Millis;
+use crate::time::shorthand::secs;
+use crate::time::{Moment, Span};
 use std::collections::HashSet;
 use std::vec;
 use std::vec::Vec;
 
-const QUARANTINE_TIME: u64 = 1_000;
-const SETTINGS: Settings = Settings { replicas: 0, max_ttl: 60_000, quarantine_time: QUARANTINE_TIME };
+const QUARANTINE_TIME: Span = Span::from_secs(1);
+const SETTINGS: Settings = Settings { replicas: 0, max_ttl: secs(60), quarantine_time: QUARANTINE_TIME };
 const WITH_REPLICAS: Settings = Settings { replicas: 1, ..SETTINGS };
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +55,7 @@ struct Server {
     /// The grants that it has, by their index in [`World::deadlines`].
     grants: Vec<usize>,
     /// What its lease file says: until when it may lack leases, and whether a full sync has outdated its AOF.
-    lost: Option<Millis>,
+    lost: Option<Moment>,
     has_had_full_sync: bool,
 }
 
@@ -63,7 +64,7 @@ impl Server {
         Self { quorum, grants, lost: None, has_had_full_sync: false }
     }
 
-    fn start(now: Millis, is_primary: bool, files: Option<&Self>) -> Self {
+    fn start(now: Moment, is_primary: bool, files: Option<&Self>) -> Self {
         let mut quorum = Quorum::new(SETTINGS, is_primary);
         quorum.configure(SETTINGS, QuarantineMode::Yes, now);
         quorum.started(now);
@@ -80,7 +81,7 @@ impl Server {
         Self::new(quorum, files.grants.clone())
     }
 
-    fn write_lease_file(&mut self, now: Millis) {
+    fn write_lease_file(&mut self, now: Moment) {
         self.lost = self.quorum.lacks_leases_until(now);
     }
 }
@@ -89,15 +90,15 @@ impl Server {
 struct World {
     primary: Server,
     replica: Server,
-    deadlines: Vec<Millis>,
-    now: Millis,
+    deadlines: Vec<Moment>,
+    now: Moment,
     has_two_holders: bool,
 }
 
 impl World {
     /// Both servers run, and the quarantine of their start is over.
     fn new() -> Self {
-        let now = Millis(1);
+        let now = Moment::from_millis(1);
         let mut world = Self {
             primary: Server::start(now, true, None),
             replica: Server::start(now, false, None),
@@ -113,18 +114,16 @@ impl World {
     }
 
     fn play(&mut self, step: Step) {
-        let Millis(now) = self.now;
-
         match step {
             Step::Grant if self.is_in_quarantine() => {}
             Step::Grant => {
-                let is_lost = |(grant, deadline): (usize, &Millis)| {
+                let is_lost = |(grant, deadline): (usize, &Moment)| {
                     *deadline > self.now && !self.primary.grants.contains(&grant)
                 };
                 self.has_two_holders |= self.deadlines.iter().enumerate().any(is_lost);
 
                 self.primary.grants.push(self.deadlines.len());
-                self.deadlines.push(Millis(now + QUARANTINE_TIME));
+                self.deadlines.push(self.now.plus(QUARANTINE_TIME));
             }
             Step::Sync => self.sync(),
             Step::Restart { has_aof } => {
@@ -155,7 +154,7 @@ impl World {
 
                 self.primary = Server::new(quorum, Vec::new());
             }
-            Step::Age => self.now = Millis(now + 2 * QUARANTINE_TIME / 3),
+            Step::Age => self.now = self.now.plus(QUARANTINE_TIME.times(2) / 3),
         }
 
         self.primary.write_lease_file(self.now);

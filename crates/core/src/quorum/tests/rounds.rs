@@ -1,10 +1,11 @@
 //! When a primary needs a round. Each round costs the server time, so an idle primary must need none.
 
 use crate::quorum::{Ack, Link, LinkState, Quorum, Settings};
-use crate::time::Millis;
+use crate::time::Moment;
+use crate::time::shorthand::secs;
 
-const NOW: Millis = Millis(1);
-const SETTINGS: Settings = Settings { replicas: 2, max_ttl: 1_000, quarantine_time: 1_000 };
+const NOW: Moment = Moment::from_millis(1);
+const SETTINGS: Settings = Settings { replicas: 2, max_ttl: secs(1), quarantine_time: secs(1) };
 const ONLINE: Link<'static> = Link { address: b"a", state: LinkState::Online };
 
 /// The end of the replication stream, which the replica has acknowledged.

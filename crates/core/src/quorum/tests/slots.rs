@@ -1,13 +1,14 @@
 //! Rule 15: a failover in a cluster, during a slot migration and outside of one.
 
 use crate::quorum::{Ack, Beacon, Cause, Link, LinkState, Quorum, Refusal, Settings, Slots};
-use crate::time::Millis;
+use crate::time::shorthand::{ms, secs};
+use crate::time::{Moment, Span};
 
-const NOW: Millis = Millis(1);
-const SETTINGS: Settings = Settings { replicas: 2, max_ttl: 9_000, quarantine_time: 1_000 };
+const NOW: Moment = Moment::from_millis(1);
+const SETTINGS: Settings = Settings { replicas: 2, max_ttl: secs(9), quarantine_time: secs(1) };
 
 /// `quarantine-time`, and the allowance for clock drift.
-const QUARANTINE: Refusal = Refusal::Quarantine(1_011);
+const QUARANTINE: Refusal = Refusal::Quarantine(ms(1_011));
 
 const OWN: Slots = Slots::Settled(7);
 const OTHERS: Slots = Slots::Settled(8);
@@ -15,7 +16,7 @@ const OTHERS: Slots = Slots::Settled(8);
 /// A replica that is promoted after a complete beacon with these slots.
 fn promoted(settings: Settings, slots: Option<Slots>) -> Quorum<&'static str> {
     let mut quorum = Quorum::new(Settings { replicas: settings.replicas, ..SETTINGS }, false);
-    quorum.hear(Beacon { settings, is_complete: true, quarantine: 0, slots }, NOW);
+    quorum.hear(Beacon { settings, is_complete: true, quarantine: Span::ZERO, slots }, NOW);
     quorum.promoted(NOW, false);
 
     quorum
@@ -57,15 +58,15 @@ fn the_replicas_inherit_that_quarantine() {
     let beacon = win_majority(&mut quorum);
 
     assert_eq!(quorum.quarantine(NOW).unwrap().cause, Cause::Promotion);
-    assert_eq!((beacon.quarantine, beacon.slots), (1_011, Some(OWN)));
+    assert_eq!((beacon.quarantine, beacon.slots), (ms(1_011), Some(OWN)));
 }
 
 #[test]
 fn a_longer_quarantine_time_of_the_previous_primary_counts() {
-    let mut quorum = promoted(Settings { quarantine_time: 5_000, ..SETTINGS }, Some(OTHERS));
+    let mut quorum = promoted(Settings { quarantine_time: secs(5), ..SETTINGS }, Some(OTHERS));
     quorum.note_slots(OWN, NOW);
 
-    assert_eq!(quorum.quarantine(NOW).unwrap().left, 5_051);
+    assert_eq!(quorum.quarantine(NOW).unwrap().left, ms(5_051));
 }
 
 #[test]
@@ -73,7 +74,7 @@ fn a_grant_that_was_made_alone_before_the_slots_were_read_fails() {
     for (heard, failed) in [(OWN, 0), (Slots::HalfMoved, 1)] {
         let mut quorum = promoted(Settings { replicas: 1, ..SETTINGS }, Some(heard));
         assert_eq!(quorum.admit(NOW), Ok(()));
-        quorum.withhold("grant", &[], 100);
+        quorum.withhold("grant", &[], ms(100));
 
         assert_eq!(quorum.note_slots(OWN, NOW).len(), failed);
         assert!(quorum.is_alone());

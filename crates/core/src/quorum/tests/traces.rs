@@ -52,7 +52,7 @@ fn print_history(seed: u64, without: Option<Rule>) {
     print_line(&[
         ("seed", &seed),
         ("size", &size),
-        ("quarantine_time", &QUARANTINE_TIME),
+        ("quarantine_time", &QUARANTINE_TIME.as_millis()),
         ("missing_rule", &missing_rule),
     ]);
 

@@ -5,7 +5,8 @@ use crate::key::{Db, Key, KeyBuf};
 use crate::lock::{Holds, Limit, Mode};
 use crate::request::{AcquireKind, AcquireParams, ReleaseScope, Renewal, User, Wait};
 use crate::session::Client;
-use crate::time::{Millis, Ttl};
+use crate::time::shorthand::ms;
+use crate::time::{Moment, Ttl};
 use core::str::FromStr;
 use std::vec::Vec;
 
@@ -59,10 +60,10 @@ impl<'a> Request<'a> {
         }
     }
 
-    pub(super) fn wait(&self, now: Millis) -> Option<Wait> {
+    pub(super) fn wait(&self, now: Moment) -> Option<Wait> {
         let until = match self.value_of("wait")? {
             "ever" => None,
-            timeout => Some(now.plus(number(timeout))),
+            timeout => Some(now.plus(ms(number(timeout)))),
         };
 
         Some(Wait { until, user: User(0) })
@@ -90,7 +91,7 @@ impl<'a> Request<'a> {
     }
 
     fn ttl(&self) -> Ttl {
-        Ttl::new(number(self.arguments[0])).unwrap()
+        Ttl::new(ms(number(self.arguments[0]))).unwrap()
     }
 
     fn limit(&self) -> Limit {

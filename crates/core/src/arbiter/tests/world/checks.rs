@@ -11,7 +11,7 @@ use crate::keyspace::Event;
 use crate::lock::{Change, Holds, Lease, Lock, Mode};
 use crate::owner::Owner;
 use crate::record::{self, Record};
-use crate::time::{Millis, Offset};
+use crate::time::{Moment, Offset, Span};
 use std::collections::BTreeMap;
 use std::vec::Vec;
 
@@ -20,8 +20,8 @@ use std::vec::Vec;
 struct QueueEntry {
     id: usize,
     mode: Mode,
-    since: Millis,
-    until: Option<Millis>,
+    since: Moment,
+    until: Option<Moment>,
     is_upgrade: bool,
 }
 
@@ -73,8 +73,8 @@ impl World {
         let expected = self.model.queue_of(key_number).map(|waiting| QueueEntry {
             id: waiting.id,
             mode: mode(waiting.request.kind),
-            since: Millis(waiting.since),
-            until: waiting.until.map(Millis),
+            since: Moment::from_millis(waiting.since),
+            until: waiting.until.map(Moment::from_millis),
             is_upgrade: waiting.upgrade,
         });
 
@@ -180,7 +180,7 @@ impl World {
     /// The timer must be set for the next timeout of a waiter, or the next expiry of a lock that has waiters.
     fn check_timer(&self) {
         let queues = self.arbiter.queues();
-        let mut deadlines: Vec<Millis> = queues.iter().filter_map(|(_, waiter)| waiter.wait.until).collect();
+        let mut deadlines: Vec<Moment> = queues.iter().filter_map(|(_, waiter)| waiter.wait.until).collect();
 
         for key_number in KEYS {
             if queues.waiting(key(key_number)) > 0 {
@@ -240,7 +240,7 @@ fn check_encoding(lock: &Lock) {
     // Deadlines are stored in wall time, so they move if the loader has another offset to its monotonic clock.
     let bytes = record::encode_lock(lock, Offset(1_000));
     let loaded = record::decode_lock(&bytes, Offset(997)).unwrap();
-    assert_eq!(loaded.latest(), lock.latest().plus(3));
+    assert_eq!(loaded.latest(), lock.latest().plus(Span::from_millis(3)));
 }
 
 fn lease_of(holder: &Holder) -> Lease {
@@ -248,8 +248,8 @@ fn lease_of(holder: &Holder) -> Lease {
         mode: mode(holder.kind),
         holds: Holds::new(holder.holds).unwrap(),
         fence: Fence::new(holder.fence).unwrap(),
-        deadline: Millis(holder.deadline),
-        since: Millis(holder.since),
+        deadline: Moment::from_millis(holder.deadline),
+        since: Moment::from_millis(holder.since),
         client: holder.session.map(session_client),
     }
 }

@@ -35,7 +35,8 @@ impl World {
 
         leases.map(move |(owner, lease)| {
             let Lease { mode, holds, deadline, client, .. } = lease;
-            let remaining = deadline.get().checked_sub(self.model.now).filter(|remaining| *remaining > 0);
+            let remaining =
+                deadline.as_millis().checked_sub(self.model.now).filter(|remaining| *remaining > 0);
             let binding = self.arbiter.binding(key(key_number), owner.as_bytes(), &lease);
 
             format!("{key_number} {owner:?} {mode:?} {holds:?} {remaining:?} {binding:?} {client:?}")

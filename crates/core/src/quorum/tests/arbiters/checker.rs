@@ -3,6 +3,7 @@
 use super::client::Client;
 use crate::fence::Fence;
 use crate::lock::Mode;
+use crate::quorum::tests::group::TrueTime;
 use std::vec::Vec;
 
 /// A grant that its client has relied on.
@@ -16,7 +17,7 @@ struct SeenGrant {
 pub(super) struct Checker {
     grants: Vec<SeenGrant>,
     /// The grants of owners up to this true time may have been lost, together with the token counter.
-    counter_lost_at: Option<u64>,
+    counter_lost_at: Option<TrueTime>,
     /// Whether valid leases have excluded each other, or have exceeded the limit of a semaphore.
     pub(super) has_two_holders: bool,
     /// Whether a grant had no higher token than an earlier one that excludes it.
@@ -27,7 +28,7 @@ pub(super) struct Checker {
 
 impl Checker {
     /// Call this whenever a client has begun to rely on more than before.
-    pub(super) fn check_leases(&mut self, clients: &[Client], now: u64) {
+    pub(super) fn check_leases(&mut self, clients: &[Client], now: TrueTime) {
         let limits = clients.iter().filter(|client| client.holds(now)).map(|client| client.mode.limit());
         let permits = limits.clone().map(|limit| u64::from(limit.permits())).sum();
 
@@ -49,7 +50,7 @@ impl Checker {
     }
 
     /// A primary may have lost the token counter, and has no wall clock to make up for that.
-    pub(super) fn forget_tokens(&mut self, now: u64) {
+    pub(super) fn forget_tokens(&mut self, now: TrueTime) {
         self.grants.clear();
         self.counter_lost_at = Some(now);
     }

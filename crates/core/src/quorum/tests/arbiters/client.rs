@@ -4,41 +4,42 @@ use super::flaw::Flaw;
 use super::messages::{Command, Reply, ReplyKind, Request};
 use crate::fence::Fence;
 use crate::lock::{Limit, Mode};
-use crate::quorum::tests::group::Clock;
+use crate::quorum::tests::group::{Clock, TrueTime};
+use crate::time::Span;
+use crate::time::shorthand::ms;
 
 /// What a client asks for, and its clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Profile {
     pub(super) clock: Clock,
-    pub(super) ttl: u64,
+    pub(super) ttl: Span,
     pub(super) mode: Mode,
 }
 
-/// All times are true times.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) index: usize,
     clock: Clock,
-    ttl: u64,
+    ttl: Span,
     flaw: Option<Flaw>,
     /// The mode that it asks for, or believes that it has.
     pub(super) mode: Mode,
     /// Whether it has sent an upgrade or a downgrade.
     has_changed_mode: bool,
     /// When it began to use its owner.
-    pub(super) owner_since: u64,
+    pub(super) owner_since: TrueTime,
     /// When its current acquisition began.
-    acquiring_since: u64,
+    acquiring_since: TrueTime,
     /// The token of the current acquisition, once a reply has told it.
     pub(super) token: Option<Fence>,
-    valid_until: u64,
+    valid_until: TrueTime,
     has_released: bool,
     /// How many releases and downgrades it has sent.
     generation: u32,
 }
 
 impl Client {
-    pub(super) fn new(index: usize, profile: Profile, flaw: Option<Flaw>, now: u64) -> Self {
+    pub(super) fn new(index: usize, profile: Profile, flaw: Option<Flaw>, now: TrueTime) -> Self {
         Self {
             index,
             clock: profile.clock,
@@ -49,19 +50,19 @@ impl Client {
             owner_since: now,
             acquiring_since: now,
             token: None,
-            valid_until: 0,
+            valid_until: TrueTime::ZERO,
             has_released: false,
             generation: 0,
         }
     }
 
     /// Whether it has a valid lease.
-    pub(super) fn holds(&self, now: u64) -> bool {
+    pub(super) fn holds(&self, now: TrueTime) -> bool {
         !self.has_released && now < self.valid_until
     }
 
     /// Makes a request; `None` if the manual forbids it now. `is_quiet` says that none of its requests is still on its way.
-    pub(super) fn request(&mut self, command: Command, now: u64, is_quiet: bool) -> Option<Request> {
+    pub(super) fn request(&mut self, command: Command, now: TrueTime, is_quiet: bool) -> Option<Request> {
         if !self.may_send(command, now, is_quiet) {
             return None;
         }
@@ -80,7 +81,7 @@ impl Client {
         })
     }
 
-    fn may_send(&self, command: Command, now: u64, is_quiet: bool) -> bool {
+    fn may_send(&self, command: Command, now: TrueTime, is_quiet: bool) -> bool {
         if self.has_released {
             return self.may_send_after_release(command, now) && is_quiet;
         }
@@ -99,7 +100,7 @@ impl Client {
 
     /// An owner may be used again when its release can't arrive late any more, and only in the same mode: `HELD` does
     /// not tell the mode of the lease.
-    fn may_send_after_release(&self, command: Command, now: u64) -> bool {
+    fn may_send_after_release(&self, command: Command, now: TrueTime) -> bool {
         match command {
             Command::Acquire | Command::Wait => !self.has_changed_mode,
             Command::Reclaim => self.flaw == Some(Flaw::ReclaimsAfterRelease) && now < self.valid_until,
@@ -107,13 +108,13 @@ impl Client {
         }
     }
 
-    fn note_sending(&mut self, command: Command, now: u64) {
+    fn note_sending(&mut self, command: Command, now: TrueTime) {
         match command {
             Command::Acquire | Command::Wait if self.has_released => {
                 self.has_released = false;
                 self.acquiring_since = now;
                 self.token = None;
-                self.valid_until = 0;
+                self.valid_until = TrueTime::ZERO;
             }
             Command::Upgrade => self.has_changed_mode = true,
             Command::Downgrade => {
@@ -130,7 +131,7 @@ impl Client {
     }
 
     /// Handles a reply. Returns whether the client has believed it.
-    pub(super) fn receive(&mut self, reply: &Reply, now: u64) -> bool {
+    pub(super) fn receive(&mut self, reply: &Reply, now: TrueTime) -> bool {
         if !self.believes(reply, now) {
             return false;
         }
@@ -146,7 +147,7 @@ impl Client {
         true
     }
 
-    fn believes(&self, reply: &Reply, now: u64) -> bool {
+    fn believes(&self, reply: &Reply, now: TrueTime) -> bool {
         let has_own_token = self.token == Some(reply.token);
         let is_in_time = now < self.valid_until || self.flaw == Some(Flaw::ReliesOnLateReclaim);
 
@@ -162,7 +163,7 @@ impl Client {
     }
 
     /// Until when a reply lets the client rely on its lease.
-    fn end_of_validity(&self, reply: &Reply) -> u64 {
+    fn end_of_validity(&self, reply: &Reply) -> TrueTime {
         let start = match reply.kind {
             ReplyKind::Held if self.flaw == Some(Flaw::TakesHeldForNewLease) => self.acquiring_since,
             // The lease can be as old as the owner. For a new owner, that is the first attempt.
@@ -174,7 +175,7 @@ impl Client {
             _ => self.ttl,
         };
         let allowance = match self.flaw {
-            Some(Flaw::NoDriftAllowance) => 0,
+            Some(Flaw::NoDriftAllowance) => Span::ZERO,
             Some(Flaw::DriftAllowanceOfTimeLeft) => drift_allowance(length),
             _ => drift_allowance(self.ttl),
         };
@@ -184,6 +185,6 @@ impl Client {
     }
 }
 
-fn drift_allowance(millis: u64) -> u64 {
-    millis / 100 + 2
+fn drift_allowance(length: Span) -> Span {
+    length / 100 + ms(2)
 }

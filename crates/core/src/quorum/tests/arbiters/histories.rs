@@ -8,6 +8,8 @@ use super::world::Step::{self, CatchUp, Close, Deliver, NewClient, Pass, Promote
 use super::world::{Fate, Setup, World};
 use crate::lock::Mode;
 use crate::quorum::tests::group::{Clock, QUARANTINE_TIME};
+use crate::time::Span;
+use crate::time::shorthand::{ms, secs};
 use std::vec;
 use std::vec::Vec;
 
@@ -19,7 +21,7 @@ const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
 
-const TTL: u64 = QUARANTINE_TIME;
+const TTL: Span = QUARANTINE_TIME;
 const CLIENT: Step = NewClient(Profile { clock: Clock::SLOW, ttl: TTL, mode: Mode::Exclusive });
 
 fn send(client: usize, server: usize, command: Command) -> Step {
@@ -84,7 +86,7 @@ fn held_after_lost_release() -> Vec<Step> {
 
 /// Ben asks B when Anna's first lease has expired there.
 fn ben_asks_after_old_lease() -> [Step; 4] {
-    [Pass(TTL / 2 + 10), CLIENT, send(BEN, B, Acquire), CatchUp(C)]
+    [Pass(TTL / 2 + ms(10)), CLIENT, send(BEN, B, Acquire), CatchUp(C)]
 }
 
 #[test]
@@ -111,10 +113,10 @@ fn the_drift_allowance_for_a_grant_in_a_mailbox_is_that_of_the_whole_ttl() {
     let history: [&[Step]; 4] = [
         &[CLIENT, send(ANNA, A, Wait), CatchUp(B), CatchUp(C)],
         // Anna reads her grant with 18 s of its 60 s left. Less 1 % of those, it would last until 59.8 s.
-        &[Pass(42_000), send(ANNA, A, Read)],
+        &[Pass(secs(42)), send(ANNA, A, Read)],
         &[Promote(B), follow(C, B), CatchUp(C)],
         // B's clock has been fast for all of the lease, so its copy has expired at 59.5 s.
-        &[Pass(17_500), CLIENT, send(BEN, B, Acquire), CatchUp(C)],
+        &[Pass(ms(17_500)), CLIENT, send(BEN, B, Acquire), CatchUp(C)],
     ];
 
     assert_two_holders_only_with(Flaw::DriftAllowanceOfTimeLeft, &setup, &history);
@@ -126,11 +128,11 @@ fn the_reply_to_a_reclaim_counts_only_before_the_old_deadline() {
     let history: [&[Step]; 6] = [
         &[CLIENT, send(ANNA, A, Acquire), CatchUp(B), CatchUp(C)],
         // A is partitioned. It records a renewal that nobody confirms, and Anna's reclaim is delayed.
-        &[Pass(2 * TTL / 3), send(ANNA, A, Renew), send_with(Fate::Delayed, ANNA, A, Reclaim)],
+        &[Pass(TTL.times(2) / 3), send(ANNA, A, Renew), send_with(Fate::Delayed, ANNA, A, Reclaim)],
         // B takes over, and grants the lock when Anna's lease has expired.
         &[Promote(B), follow(C, B), CatchUp(C), Pass(TTL / 2), CLIENT, send(BEN, B, Acquire), CatchUp(C)],
         // A gets a majority back by a full sync, and begins a quarantine.
-        &[follow(C, A), CatchUp(C), Pass(2_000), CatchUp(C), Pass(2_000)],
+        &[follow(C, A), CatchUp(C), Pass(secs(2)), CatchUp(C), Pass(secs(2))],
         // The reclaim arrives. A still has Anna on record, and confirms it.
         &[Deliver(0)],
         &[CatchUp(C)],

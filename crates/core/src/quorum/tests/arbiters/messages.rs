@@ -3,7 +3,8 @@
 use crate::fence::Fence;
 use crate::key::{Db, Key};
 use crate::lock::{Lease, Mode};
-use crate::time::Ttl;
+use crate::quorum::tests::group::TrueTime;
+use crate::time::{Span, Ttl};
 
 pub(super) const KEY: Key<'static> = Key { name: b"lock", db: Db(0) };
 
@@ -33,14 +34,12 @@ pub(super) struct Request {
     pub(super) client: usize,
     /// The mode that it asks for.
     pub(super) mode: Mode,
-    /// In milliseconds.
-    pub(super) ttl: u64,
+    pub(super) ttl: Span,
     /// The token that a reclaim names.
     pub(super) token: Option<Fence>,
     /// How many releases and downgrades its client had sent. After the next one, the client ignores its reply.
     pub(super) generation: u32,
-    /// The true time at which it was sent.
-    pub(super) sent: u64,
+    pub(super) sent: TrueTime,
     pub(super) loses_reply: bool,
 }
 
@@ -71,9 +70,9 @@ pub(super) struct Reply {
 pub(super) enum ReplyKind {
     /// A grant or an upgrade.
     Granted,
-    /// A grant in a mailbox, with the milliseconds that were left when the read arrived.
+    /// A grant in a mailbox, with the time that was left when the read arrived.
     GrantedInMailbox {
-        left: u64,
+        left: Span,
     },
     /// The error `HELD`.
     Held,

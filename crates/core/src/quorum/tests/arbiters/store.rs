@@ -10,7 +10,7 @@ use crate::owner::Owner;
 use crate::quorum::tests::group::Store;
 use crate::record::{Record, Timing, decode_lock, decode_record, encode_lock, encode_record};
 use crate::request::{Completion, MailboxId, Outcome};
-use crate::time::Millis;
+use crate::time::Moment;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::vec::Vec;
@@ -158,7 +158,7 @@ impl Store for Locks {
         }
     }
 
-    fn step_down(&mut self, now: Millis) {
+    fn step_down(&mut self, now: Moment) {
         self.unconfirmed.clear();
         self.mailboxes.clear();
 

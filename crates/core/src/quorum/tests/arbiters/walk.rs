@@ -7,6 +7,8 @@ use super::world::{Fate, Setup, Step, World};
 use crate::lock::{Limit, Mode};
 use crate::quorum::tests::dice::Dice;
 use crate::quorum::tests::group::{Clock, QUARANTINE_TIME};
+use crate::time::Span;
+use crate::time::shorthand::{ms, secs};
 use std::vec;
 use std::vec::Vec;
 
@@ -154,10 +156,10 @@ impl Walk {
             Move::Freeze => self.play(Step::Freeze(server)),
             Move::Thaw => self.play(Step::Thaw(server)),
             Move::PassTimeout => {
-                let millis = self.dice.pick(&[1, 900, 2_000]);
-                self.play(Step::Pass(millis));
+                let time = self.dice.pick(&[ms(1), ms(900), secs(2)]);
+                self.play(Step::Pass(time));
             }
-            Move::PassMostOfLease => self.play(Step::Pass(2 * QUARANTINE_TIME / 3)),
+            Move::PassMostOfLease => self.play(Step::Pass(QUARANTINE_TIME.times(2) / 3)),
             Move::PassUntilFree => self.pass_until_free(server),
         }
     }
@@ -218,7 +220,7 @@ impl Walk {
             self.catch_up(&replicas);
 
             if self.dice.one_in(8) {
-                self.play(Step::Pass(2_000));
+                self.play(Step::Pass(secs(2)));
             } else if self.dice.one_in(7) {
                 self.pass_until_free(primary);
                 self.new_client(primary, Command::Acquire);
@@ -327,7 +329,7 @@ fn random_clock(dice: &mut Dice) -> Clock {
 
     Clock {
         rate: dice.pick_by_weight(&[(2, slow), (2, fast), (1, between)]),
-        wall_lead: dice.pick(&[0, QUARANTINE_TIME - 2]),
+        wall_lead: dice.pick(&[Span::ZERO, QUARANTINE_TIME - ms(2)]),
     }
 }
 

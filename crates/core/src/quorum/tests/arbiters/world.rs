@@ -6,7 +6,8 @@ use super::flaw::Flaw;
 use super::messages::{Command, Reply, ReplyKind, Request, client_of};
 use super::shell::Shell;
 use crate::lock::Lock;
-use crate::quorum::tests::group::{Clock, Group};
+use crate::quorum::tests::group::{Clock, Group, TrueTime};
+use crate::time::Span;
 use std::vec::Vec;
 
 /// The machines of a history.
@@ -66,7 +67,7 @@ pub(super) enum Step {
     },
     Freeze(usize),
     Thaw(usize),
-    Pass(u64),
+    Pass(Span),
 }
 
 /// How often the cases have happened that a search is about. A search without them would prove nothing.
@@ -160,7 +161,7 @@ impl World {
             Step::Restart { server, from_dump, primary } => group.restart(server, from_dump, primary),
             Step::Freeze(server) => group.set_frozen(server, true),
             Step::Thaw(server) => group.set_frozen(server, false),
-            Step::Pass(millis) => group.pass(millis),
+            Step::Pass(time) => group.pass(time),
         }
         self.shell.settle();
 
@@ -214,7 +215,7 @@ impl World {
         self.shell.group.size()
     }
 
-    pub(super) fn now(&self) -> u64 {
+    pub(super) fn now(&self) -> TrueTime {
         self.shell.group.now
     }
 
@@ -234,9 +235,9 @@ impl World {
         lock.iter().flat_map(Lock::iter).map(|(owner, _)| client_of(owner.as_bytes())).collect()
     }
 
-    /// The true milliseconds until the server's quarantine and its first lease are over. Only at that moment does the
+    /// The true time until the server's quarantine and its first lease are over. Only at that moment does the
     /// rate of a clock matter.
-    pub(super) fn time_until_free(&self, index: usize) -> u64 {
+    pub(super) fn time_until_free(&self, index: usize) -> Span {
         let server = &self.shell.group.servers[index];
         let lease_end = server.store.key.lock.as_ref().map(Lock::earliest);
         let end = server.quorum.quarantine_end().max(lease_end).unwrap_or_default();

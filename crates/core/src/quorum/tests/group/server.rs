@@ -1,10 +1,10 @@
 //! The state of one server of the model.
 
-use super::clock::Clock;
+use super::clock::{Clock, TrueTime};
 use super::stream::{Entry, Stream};
 use crate::quorum::{Ack, Link, LinkState, Quorum};
 use crate::record::Timing;
-use crate::time::Millis;
+use crate::time::Moment;
 use core::fmt::Debug;
 use core::hash::Hash;
 use std::vec::Vec;
@@ -30,7 +30,7 @@ pub(crate) trait Store: Default {
     fn apply(&mut self, record: &Self::Record, timing: Timing);
 
     /// The server has become a replica, and all replies that waited have failed.
-    fn step_down(&mut self, now: Millis);
+    fn step_down(&mut self, now: Moment);
 }
 
 /// An RDB file: the data, and the stream that has led to it.
@@ -108,12 +108,12 @@ impl<S: Store> Server<S> {
     }
 
     /// What a dump would have at this true time.
-    pub(super) fn make_dump(&self, time: u64) -> Dump<S::Record, S::Snapshot> {
+    pub(super) fn make_dump(&self, time: TrueTime) -> Dump<S::Record, S::Snapshot> {
         Dump { stream: self.stream.clone(), data: self.store.snapshot(self.clock.transfer_timing(time)) }
     }
 
     /// This replica replaces its data in a full sync. The dump also becomes its file.
-    pub(super) fn load_full_sync(&mut self, mut dump: Dump<S::Record, S::Snapshot>, time: u64) {
+    pub(super) fn load_full_sync(&mut self, mut dump: Dump<S::Record, S::Snapshot>, time: TrueTime) {
         dump.stream.previous = None;
 
         self.quorum.loading();
@@ -123,7 +123,7 @@ impl<S: Store> Server<S> {
     }
 
     /// This replica gets the next entry of its primary's stream.
-    pub(super) fn receive(&mut self, entry: Entry<S::Record>, time: u64) {
+    pub(super) fn receive(&mut self, entry: Entry<S::Record>, time: TrueTime) {
         match &entry {
             _ if !self.has_module => {}
             Entry::Record(record) => self.store.apply(record, self.clock.transfer_timing(time)),

@@ -1,9 +1,12 @@
-//! One fault of a primary, and what the rest of its group does about it. All times are milliseconds since the start of the history.
+//! One fault of a primary, and what the rest of its group does about it.
 
 use crate::quorum::tests::dice::Dice;
+use crate::quorum::tests::group::TrueTime;
+use crate::time::Span;
+use crate::time::shorthand::{ms, secs};
 
 /// The time between two steps of the simulation. It is also the server's tick.
-pub(super) const STEP: u64 = 100;
+pub(super) const STEP: Span = Span::from_millis(100);
 
 /// Who replaces a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,24 +31,24 @@ pub(super) enum Fault {
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) deployment: Deployment,
-    pub(super) quarantine_time: u64,
+    pub(super) quarantine_time: Span,
     pub(super) replicas: usize,
     /// Whether the first replica has hung since before the fault. No failover follows then.
     pub(super) is_replica_off: bool,
     pub(super) fault: Fault,
-    pub(super) begin: u64,
+    pub(super) begin: TrueTime,
     /// For how long the primary is away each time.
-    pub(super) length: u64,
+    pub(super) length: Span,
     /// The time between two stalls of a series. With one step, they are consecutive turns of the event loop.
-    pub(super) breath: u64,
+    pub(super) breath: Span,
     /// When the first replica is promoted.
-    pub(super) promotion: Option<u64>,
+    pub(super) promotion: Option<TrueTime>,
     /// How long after that the other replicas follow it.
-    pub(super) reconfiguration: u64,
+    pub(super) reconfiguration: Span,
     /// How long after the promotion each Sentinel turns to the successor. The last one leads the failover.
-    pub(super) switches: [u64; 3],
+    pub(super) switches: [Span; 3],
     /// How long after a restart the replicas connect again.
-    pub(super) reconnection: u64,
+    pub(super) reconnection: Span,
 }
 
 impl History {
@@ -58,57 +61,57 @@ impl History {
             Deployment::ByHand => dice.pick(&[stalls, Fault::Failover]),
         };
 
-        let begin = between(dice, 15_000, 25_000);
+        let begin = between(dice, secs(15), secs(25));
         let length = match fault {
-            Fault::Stalls(2..) => between(dice, 2_000, 6_000),
-            Fault::Failover if deployment == Deployment::ByHand || dice.one_in(2) => 0,
-            _ if dice.one_in(2) => between(dice, STEP, 20_000),
-            _ => between(dice, STEP, 45_000),
+            Fault::Stalls(2..) => between(dice, secs(2), secs(6)),
+            Fault::Failover if deployment == Deployment::ByHand || dice.one_in(2) => Span::ZERO,
+            _ if dice.one_in(2) => between(dice, STEP, secs(20)),
+            _ => between(dice, STEP, secs(45)),
         };
 
-        let switch = between(dice, STEP, 1_200);
+        let switch = between(dice, STEP, ms(1_200));
         let mut history = Self {
             deployment,
-            quarantine_time: dice.pick(&[15_000, 30_000, 60_000]),
+            quarantine_time: dice.pick(&[secs(15), secs(30), secs(60)]),
             replicas: 1 + dice.below(3),
             is_replica_off: fault == Fault::Stalls(1) && dice.one_in(4),
             fault,
             begin,
             length,
-            breath: dice.pick(&[STEP, 3 * STEP, 3 * STEP, 5_000]),
+            breath: dice.pick(&[STEP, STEP.times(3), STEP.times(3), secs(5)]),
             promotion: None,
-            reconfiguration: between(dice, STEP, 15_000),
-            switches: [switch + between(dice, 0, 300), switch, between(dice, switch, 15_000)],
-            reconnection: between(dice, STEP, 3_000),
+            reconfiguration: between(dice, STEP, secs(15)),
+            switches: [switch + between(dice, Span::ZERO, ms(300)), switch, between(dice, switch, secs(15))],
+            reconnection: between(dice, STEP, secs(3)),
         };
 
         history.promotion = history.draw_promotion(dice);
         history
     }
 
-    fn draw_promotion(&self, dice: &mut Dice) -> Option<u64> {
+    fn draw_promotion(&self, dice: &mut Dice) -> Option<TrueTime> {
         if self.fault == Fault::Failover {
-            return Some(between(dice, self.begin - 3_000, self.begin + 5_000));
+            return Some(between(dice, self.begin - secs(3), self.begin + secs(5)));
         }
 
         // The voters complete a failover that they have begun, even if the primary returns.
-        let promotion = self.begin + between(dice, 5_000, 35_000);
+        let promotion = self.begin + between(dice, secs(5), secs(35));
         let can_fail_over = self.deployment != Deployment::ByHand && !self.is_replica_off;
 
-        (can_fail_over && promotion <= self.end() + 1_500).then_some(promotion)
+        (can_fail_over && promotion <= self.end() + ms(1_500)).then_some(promotion)
     }
 
     /// When the fault is over.
-    pub(super) fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> TrueTime {
         let count = if let Fault::Stalls(count) = self.fault { count } else { 1 };
 
-        self.begin + count * (self.length + self.breath) - self.breath
+        self.begin + (self.length + self.breath).times(count) - self.breath
     }
 
-    fn is_away(&self, time: u64) -> bool {
-        let period = self.length + self.breath;
+    fn is_away(&self, time: TrueTime) -> bool {
+        let period = (self.length + self.breath).as_millis();
 
-        (self.begin..self.end()).contains(&time) && (time - self.begin) % period < self.length
+        (self.begin..self.end()).contains(&time) && ms((time - self.begin).as_millis() % period) < self.length
     }
 
     /// Whether a Sentinel's ping can wait for 5 seconds, the shortest `down-after-milliseconds`. It can wait for two turns.
@@ -116,24 +119,24 @@ impl History {
         let has_consecutive_turns = matches!(self.fault, Fault::Stalls(2..)) && self.breath == STEP;
         let turns = if has_consecutive_turns { 2 } else { 1 };
 
-        self.deployment == Deployment::Sentinel && turns * (self.length + STEP) > 5_000
+        self.deployment == Deployment::Sentinel && (self.length + STEP).times(turns) > secs(5)
     }
 
-    pub(super) fn is_running(&self, time: u64) -> bool {
+    pub(super) fn is_running(&self, time: TrueTime) -> bool {
         self.fault == Fault::Partition || !self.is_away(time)
     }
 
-    pub(super) fn is_partitioned(&self, time: u64) -> bool {
+    pub(super) fn is_partitioned(&self, time: TrueTime) -> bool {
         self.fault == Fault::Partition && self.is_away(time)
     }
 
     /// Whether the replicas' links are closed, because the primary's process has ended.
-    pub(super) fn are_links_closed(&self, time: u64) -> bool {
+    pub(super) fn are_links_closed(&self, time: TrueTime) -> bool {
         self.fault == Fault::Crash && (self.begin..self.end() + self.reconnection).contains(&time)
     }
 
     /// Whether the promotion was at least `delay` before this time.
-    pub(super) fn is_promoted_for(&self, delay: u64, time: u64) -> bool {
+    pub(super) fn is_promoted_for(&self, delay: Span, time: TrueTime) -> bool {
         self.promotion.is_some_and(|promotion| promotion + delay <= time)
     }
 
@@ -141,18 +144,20 @@ impl History {
     ///
     /// Its lease at the old primary must not end before that refuses to grant or was demoted. That takes over ten seconds after a
     /// promotion by hand, and while the primary has stalls that are each too short to cause doubt.
-    pub(super) fn shortest_ttl(&self) -> u64 {
+    pub(super) fn shortest_ttl(&self) -> Span {
         let is_noticed_late = match self.fault {
-            Fault::Failover => self.deployment == Deployment::ByHand || self.length > 0,
-            Fault::Stalls(count) => count > 1 && self.length <= 5_000,
+            Fault::Failover => self.deployment == Deployment::ByHand || self.length > Span::ZERO,
+            Fault::Stalls(count) => count > 1 && self.length <= secs(5),
             Fault::Partition | Fault::Crash => false,
         };
 
-        if is_noticed_late { 30_000 } else { 5_000 }
+        if is_noticed_late { secs(30) } else { secs(5) }
     }
 }
 
 /// The time of a step in this range.
-pub(super) fn between(dice: &mut Dice, first: u64, last: u64) -> u64 {
-    first + STEP * dice.below(((last - first) / STEP + 1) as usize) as u64
+pub(super) fn between(dice: &mut Dice, first: Span, last: Span) -> Span {
+    let steps = (last - first).as_millis() / STEP.as_millis() + 1;
+
+    first + STEP.times(dice.below(steps as usize) as u64)
 }

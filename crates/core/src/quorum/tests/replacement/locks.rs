@@ -1,5 +1,9 @@
 //! One lock on both primaries, with a holder that renews it, and rivals that ask both servers all the time.
 
+use crate::quorum::tests::group::TrueTime;
+use crate::time::Span;
+use crate::time::shorthand::secs;
+
 /// Where a holder sends its renewals after a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Habit {
@@ -27,14 +31,14 @@ pub(super) struct Servers {
 #[derive(Clone, Copy)]
 pub(super) struct Promises {
     pub(super) grants: bool,
-    pub(super) longest_renewal: u64,
+    pub(super) longest_renewal: Span,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Lease {
-    /// The holder that renews is 0. Each rival has the time of its grant.
-    owner: u64,
-    deadline: u64,
+    /// Whether it belongs to the holder that renews, and not to a rival.
+    is_holders: bool,
+    deadline: TrueTime,
 }
 
 #[derive(Clone, Copy)]
@@ -46,27 +50,27 @@ enum Server {
 #[derive(Debug)]
 pub(super) struct Lock {
     habit: Habit,
-    ttl: u64,
+    ttl: Span,
     has_moved: bool,
     /// Until when the holder relies on its lease.
-    held_until: u64,
+    held_until: TrueTime,
     /// Until when a rival does.
-    taken_until: u64,
+    taken_until: TrueTime,
     /// The lease that each [`Server`] has on record.
     records: [Lease; 2],
 }
 
 impl Lock {
-    /// The holder's first lease ends at `deadline`. With 0, the lock has only rivals.
-    pub(super) fn new(habit: Habit, ttl: u64, deadline: u64) -> Self {
-        let records = [Lease { owner: 0, deadline }; 2];
+    /// The holder's first lease ends at `deadline`. With zero, the lock has only rivals.
+    pub(super) fn new(habit: Habit, ttl: Span, deadline: TrueTime) -> Self {
+        let records = [Lease { is_holders: true, deadline }; 2];
 
-        Self { habit, ttl, has_moved: false, held_until: deadline, taken_until: 0, records }
+        Self { habit, ttl, has_moved: false, held_until: deadline, taken_until: TrueTime::ZERO, records }
     }
 
     /// Returns whether the lock has two holders now.
-    pub(super) fn step(&mut self, servers: &Servers, time: u64) -> bool {
-        if time < self.held_until && self.held_until - time <= self.ttl * 2 / 3 {
+    pub(super) fn step(&mut self, servers: &Servers, time: TrueTime) -> bool {
+        if time < self.held_until && self.held_until - time <= self.ttl.times(2) / 3 {
             self.renew(servers, time);
         }
 
@@ -76,7 +80,7 @@ impl Lock {
             let record = &mut self.records[server as usize];
 
             if promises.is_some_and(|promises| promises.grants) && record.deadline <= time {
-                *record = Lease { owner: time + 1, deadline: time + self.ttl };
+                *record = Lease { is_holders: false, deadline: time + self.ttl };
                 self.taken_until = record.deadline;
                 holders += 1;
             }
@@ -88,7 +92,7 @@ impl Lock {
         holders > 1
     }
 
-    fn renew(&mut self, servers: &Servers, time: u64) {
+    fn renew(&mut self, servers: &Servers, time: TrueTime) {
         let is_refused = servers.old.is_some_and(|old| old.longest_renewal < self.ttl);
 
         let wants_to_move = servers.is_demoted
@@ -100,7 +104,7 @@ impl Lock {
 
         // The rule protects only a holder that moves with a second left.
         self.has_moved |=
-            wants_to_move && servers.do_voters_name_successor && self.held_until - time >= 1_000;
+            wants_to_move && servers.do_voters_name_successor && self.held_until - time >= secs(1);
 
         let (server, promises) = match self.habit {
             _ if self.has_moved => (Server::Successor, servers.successor),
@@ -109,7 +113,7 @@ impl Lock {
         };
 
         let record = &mut self.records[server as usize];
-        let is_on_record = record.owner == 0 && time < record.deadline;
+        let is_on_record = record.is_holders && time < record.deadline;
 
         if is_on_record && promises.is_some_and(|promises| self.ttl <= promises.longest_renewal) {
             record.deadline = time + self.ttl;

@@ -8,8 +8,10 @@ mod locks;
 mod old_primary;
 
 use super::dice::Dice;
+use super::group::TrueTime;
 use crate::quorum::{QuarantineMode, Quorum, Settings};
-use crate::time::Millis;
+use crate::time::shorthand::secs;
+use crate::time::{Moment, Span};
 use history::{Fault, History, STEP, between};
 use locks::{Habit, Lock, Promises, Servers};
 use old_primary::{OldPrimary, clock};
@@ -41,7 +43,7 @@ fn search(bug: Option<Bug>) -> Result<(), String> {
 
 fn draw_locks(history: &History, dice: &mut Dice) -> Vec<Lock> {
     let longest = history.quarantine_time;
-    let mut locks = vec![Lock::new(Habit::Stays, longest, 0)];
+    let mut locks = vec![Lock::new(Habit::Stays, longest, TrueTime::ZERO)];
 
     for ttl in [longest, longest / 2, longest / 3] {
         locks.push(Lock::new(Habit::Stays, ttl, between(dice, STEP, ttl)));
@@ -58,15 +60,15 @@ fn draw_locks(history: &History, dice: &mut Dice) -> Vec<Lock> {
 fn run(history: &History, mut locks: Vec<Lock>, bug: Option<Bug>) -> Result<(), String> {
     let mut old = OldPrimary::new(history);
     let quarantine_end = history.promotion.map(|promotion| quarantine_end(history, promotion, bug));
-    let end = history.end() + 2 * history.quarantine_time + 30_000;
+    let end = history.end() + history.quarantine_time.times(2) + secs(30);
 
-    for time in (0..end).step_by(STEP as usize) {
-        let is_promoted = history.is_promoted_for(0, time);
+    for time in (0..).map(|step| STEP.times(step)).take_while(|time| *time < end) {
+        let is_promoted = history.is_promoted_for(Span::ZERO, time);
         let servers = Servers {
             old: old.is_serving(time).then(|| promises(old.renewal_limit(time), bug)),
             successor: quarantine_end
                 .filter(|_| is_promoted)
-                .map(|end| Promises { grants: end <= clock(time), longest_renewal: u64::MAX }),
+                .map(|end| Promises { grants: end <= clock(time), longest_renewal: Span::MAX }),
             is_replicating: !is_promoted && !history.is_partitioned(time) && !history.are_links_closed(time),
             is_partitioned: history.is_partitioned(time),
             is_demoted: old.is_demoted(time),
@@ -75,13 +77,13 @@ fn run(history: &History, mut locks: Vec<Lock>, bug: Option<Bug>) -> Result<(), 
 
         for lock in &mut locks {
             if lock.step(&servers, time) {
-                return Err(format!("two holders at {time} of {lock:?}"));
+                return Err(format!("two holders at {time:?} of {lock:?}"));
             }
         }
 
         let is_refused = servers.old.is_some_and(|old| old.longest_renewal < history.quarantine_time);
         if is_refused && must_renew(history, time) {
-            return Err(format!("a refused renewal at {time}"));
+            return Err(format!("a refused renewal at {time:?}"));
         }
 
         old.step(time);
@@ -95,19 +97,19 @@ fn run(history: &History, mut locks: Vec<Lock>, bug: Option<Bug>) -> Result<(), 
 
 /// A stall without a failover may refuse no renewal for 20 seconds, less the time of two surveys. A series of short
 /// stalls may refuse none.
-fn must_renew(history: &History, time: u64) -> bool {
+fn must_renew(history: &History, time: TrueTime) -> bool {
     match history.fault {
         _ if history.promotion.is_some() => false,
-        Fault::Stalls(1) => time <= history.begin + 19_000,
+        Fault::Stalls(1) => time <= history.begin + secs(19),
         Fault::Stalls(_) => true,
         Fault::Partition | Fault::Crash | Fault::Failover => false,
     }
 }
 
-fn promises(renewal_limit: Option<u64>, bug: Option<Bug>) -> Promises {
+fn promises(renewal_limit: Option<Span>, bug: Option<Bug>) -> Promises {
     let longest_renewal = match (renewal_limit, bug) {
-        (None, _) | (_, Some(Bug::RenewsOn)) => u64::MAX,
-        (Some(_), Some(Bug::RenewsNothing)) => 0,
+        (None, _) | (_, Some(Bug::RenewsOn)) => Span::MAX,
+        (Some(_), Some(Bug::RenewsNothing)) => Span::ZERO,
         (Some(limit), _) => limit,
     };
 
@@ -115,19 +117,19 @@ fn promises(renewal_limit: Option<u64>, bug: Option<Bug>) -> Promises {
 }
 
 /// When the successor begins to grant.
-fn quarantine_end(history: &History, promotion: u64, bug: Option<Bug>) -> Millis {
-    let settings = Settings { replicas: 0, max_ttl: 86_400_000, quarantine_time: history.quarantine_time };
+fn quarantine_end(history: &History, promotion: TrueTime, bug: Option<Bug>) -> Moment {
+    let settings = Settings { replicas: 0, max_ttl: secs(86_400), quarantine_time: history.quarantine_time };
     let mut successor = Quorum::<()>::new(settings, false);
 
-    successor.configure(settings, QuarantineMode::Auto, clock(0));
-    successor.linked(clock(0));
+    successor.configure(settings, QuarantineMode::Auto, clock(TrueTime::ZERO));
+    successor.linked(clock(TrueTime::ZERO));
     successor.set_primary_may_run(!history.are_links_closed(promotion));
     successor.promoted(clock(promotion), false);
 
     let end = successor.quarantine_end().expect("a promotion begins a quarantine");
     let has_margin = end > clock(promotion + history.quarantine_time);
 
-    if bug == Some(Bug::ShorterMargin) && has_margin { end.minus(5_000) } else { end }
+    if bug == Some(Bug::ShorterMargin) && has_margin { end.minus(secs(5)) } else { end }
 }
 
 #[test]

@@ -1,24 +1,26 @@
 //! The real [`Contact`] in a model of its server: what the surveys find of the replicas and the voters.
 
 use super::history::{Deployment, Fault, History, STEP};
+use crate::quorum::tests::group::TrueTime;
 use crate::quorum::{Contact, Follower, Voter};
-use crate::time::Millis;
+use crate::time::shorthand::{ms, secs};
+use crate::time::{Moment, Span};
 use std::vec;
 use std::vec::Vec;
 
 /// When a replica or Sentinel counts as silent.
-const SILENT_AFTER: u64 = 4_000;
+const SILENT_AFTER: Span = Span::from_secs(4);
 
 /// The server's clock at this time of the history.
-pub(super) fn clock(time: u64) -> Millis {
-    Millis(1_000_000 + time)
+pub(super) fn clock(time: TrueTime) -> Moment {
+    Moment::from_millis(1_000_000).plus(time)
 }
 
 /// The connection of a replica or a voter.
 #[derive(Clone, Copy, Default)]
 struct Connection {
-    opened: u64,
-    heard: u64,
+    opened: TrueTime,
+    heard: TrueTime,
     /// What a replica has acknowledged.
     offset: u64,
     /// Whether a Sentinel has opened it after it has learned of the promotion.
@@ -28,14 +30,14 @@ struct Connection {
 pub(super) struct OldPrimary<'a> {
     history: &'a History,
     contact: Contact,
-    next_survey: u64,
+    next_survey: TrueTime,
     /// The end of the replication stream.
     offset: u64,
     replicas: Vec<Option<Connection>>,
     /// The first one is on this primary's machine.
     voters: [Option<Connection>; 3],
     /// When it becomes a replica, once that is certain.
-    demotion: Option<u64>,
+    demotion: Option<TrueTime>,
 }
 
 impl<'a> OldPrimary<'a> {
@@ -43,7 +45,7 @@ impl<'a> OldPrimary<'a> {
         Self {
             history,
             contact: Contact::default(),
-            next_survey: 0,
+            next_survey: TrueTime::ZERO,
             offset: 0,
             replicas: vec![None; history.replicas],
             voters: [None; 3],
@@ -51,27 +53,27 @@ impl<'a> OldPrimary<'a> {
         }
     }
 
-    pub(super) fn is_demoted(&self, time: u64) -> bool {
+    pub(super) fn is_demoted(&self, time: TrueTime) -> bool {
         self.demotion.is_some_and(|demotion| demotion <= time)
     }
 
     /// Whether it answers its clients. A node of a cluster waits for two seconds after its start.
-    pub(super) fn is_serving(&self, time: u64) -> bool {
+    pub(super) fn is_serving(&self, time: TrueTime) -> bool {
         let history = self.history;
         let is_joining = history.deployment == Deployment::Cluster
             && history.fault == Fault::Crash
-            && (history.end()..history.end() + 2_000).contains(&time);
+            && (history.end()..history.end() + secs(2)).contains(&time);
 
         history.is_running(time) && !is_joining && !self.is_demoted(time)
     }
 
     /// See [`Contact::renewal_limit`].
-    pub(super) fn renewal_limit(&self, time: u64) -> Option<u64> {
+    pub(super) fn renewal_limit(&self, time: TrueTime) -> Option<Span> {
         self.contact.renewal_limit(self.history.quarantine_time, clock(time))
     }
 
     /// Runs one turn of the event loop. In the worst case, a server that wakes surveys before it reads its sockets.
-    pub(super) fn step(&mut self, time: u64) {
+    pub(super) fn step(&mut self, time: TrueTime) {
         if self.history.fault == Fault::Crash && time == self.history.begin {
             self.crash();
         }
@@ -80,7 +82,7 @@ impl<'a> OldPrimary<'a> {
         }
         if !self.history.is_running(time) {
             // A Sentinel demotes only a server that has not seemed down for 8 seconds, and checks that every 10.
-            let earliest = time + if self.history.may_seem_down() { 19_000 } else { 2 * STEP };
+            let earliest = time + if self.history.may_seem_down() { secs(19) } else { STEP.times(2) };
 
             self.demotion = self.demotion.map(|demotion| demotion.max(earliest));
             return;
@@ -103,7 +105,7 @@ impl<'a> OldPrimary<'a> {
         self.voters.fill(None);
     }
 
-    fn survey(&mut self, time: u64) {
+    fn survey(&mut self, time: TrueTime) {
         let now = clock(time);
         let follower = |link: &Connection| Follower {
             is_silent: time - link.heard >= SILENT_AFTER,
@@ -125,20 +127,20 @@ impl<'a> OldPrimary<'a> {
         }
 
         self.offset += u64::from(followers.iter().any(|follower| self.contact.must_ask(follower)));
-        self.next_survey = time + if self.contact.is_refusing(now) { STEP } else { 5 * STEP };
+        self.next_survey = time + if self.contact.is_refusing(now) { STEP } else { STEP.times(5) };
     }
 
-    fn seen_voters(&self, time: u64) -> Vec<Voter> {
+    fn seen_voters(&self, time: TrueTime) -> Vec<Voter> {
         let sentinel = |link: &Connection| Voter {
             is_sentinel: true,
             is_silent: time - link.heard >= SILENT_AFTER,
-            age: (time / 1_000 - link.opened / 1_000) * 1_000,
+            age: secs(time.as_millis() / 1_000 - link.opened.as_millis() / 1_000),
         };
         let primary = |link: &Option<Connection>| {
-            let age = link.map_or(u64::MAX, |link| time - link.heard);
+            let age = link.map_or(Span::MAX, |link| time - link.heard);
 
             // That is three quarters of the shortest node timeout that fits the histories.
-            Voter { is_sentinel: false, is_silent: age >= 3_750, age }
+            Voter { is_sentinel: false, is_silent: age >= ms(3_750), age }
         };
 
         match self.history.deployment {
@@ -148,12 +150,12 @@ impl<'a> OldPrimary<'a> {
         }
     }
 
-    fn read_replicas(&mut self, time: u64) {
+    fn read_replicas(&mut self, time: TrueTime) {
         let history = self.history;
 
         for (index, replica) in self.replicas.iter_mut().enumerate() {
-            let delay = if index == 0 { 0 } else { history.reconfiguration };
-            let is_off = index == 0 && history.is_replica_off && time >= 5_000;
+            let delay = if index == 0 { Span::ZERO } else { history.reconfiguration };
+            let is_off = index == 0 && history.is_replica_off && time >= secs(5);
 
             if history.is_promoted_for(delay, time) || history.are_links_closed(time) {
                 *replica = None;
@@ -161,14 +163,14 @@ impl<'a> OldPrimary<'a> {
                 let link = replica.get_or_insert_default();
 
                 // It acknowledges once a second, and when it is asked.
-                if link.offset < self.offset || time - link.heard >= 1_000 {
+                if link.offset < self.offset || time - link.heard >= secs(1) {
                     *link = Connection { heard: time, offset: self.offset, ..*link };
                 }
             }
         }
     }
 
-    fn read_voters(&mut self, time: u64) {
+    fn read_voters(&mut self, time: TrueTime) {
         let history = self.history;
         let is_partitioned = history.is_partitioned(time);
 
@@ -179,7 +181,7 @@ impl<'a> OldPrimary<'a> {
 
             match voter {
                 Some(link) if link.knows_successor == knows_successor => {
-                    link.heard = if time - link.heard >= 1_000 { time } else { link.heard };
+                    link.heard = if time - link.heard >= secs(1) { time } else { link.heard };
                 }
                 _ => *voter = Some(Connection { opened: time, heard: time, offset: 0, knows_successor }),
             }
@@ -187,10 +189,12 @@ impl<'a> OldPrimary<'a> {
 
         let delay = match history.deployment {
             Deployment::Sentinel => {
-                self.voters.iter().flatten().any(|link| link.knows_successor).then_some(10_500)
+                self.voters.iter().flatten().any(|link| link.knows_successor).then_some(ms(10_500))
             }
-            Deployment::Cluster => (!is_partitioned && history.is_promoted_for(0, time)).then_some(2 * STEP),
-            Deployment::ByHand => history.is_promoted_for(0, time).then_some(10_000),
+            Deployment::Cluster => {
+                (!is_partitioned && history.is_promoted_for(Span::ZERO, time)).then_some(STEP.times(2))
+            }
+            Deployment::ByHand => history.is_promoted_for(Span::ZERO, time).then_some(secs(10)),
         };
         self.demotion = self.demotion.or(delay.map(|delay| time + delay));
     }
