@@ -47,7 +47,7 @@ pub struct KeyBuf {
 }
 
 impl KeyBuf {
-    /// The same key, borrowed.
+    /// Borrows this key.
     pub fn as_key(&self) -> Key<'_> {
         Key { db: self.db, name: &self.name }
     }

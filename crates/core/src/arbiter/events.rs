@@ -30,7 +30,7 @@ pub enum DeferredEvent {
     },
     /// Another command has changed the native TTL of this lock.
     TtlChanged(KeyBuf),
-    /// The same, by a client's EXPIRE or PERSIST that renews leases.
+    /// A client's EXPIRE or PERSIST has changed the native TTL of this lock, and renews its leases.
     Prolonged(KeyBuf, Prolongation),
     /// A connection has closed.
     Closed(Client),

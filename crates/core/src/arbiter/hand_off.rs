@@ -24,9 +24,9 @@ use alloc::vec::Vec;
 
 /// Why a waiter is not granted.
 enum NotGranted {
-    /// It stays first in its queue.
+    /// The waiter stays first in its queue.
     KeepsWaiting,
-    /// Its wait ends with this refusal or error.
+    /// The wait ends with this refusal or error.
     Ends(Outcome),
 }
 
@@ -35,7 +35,7 @@ struct Grantable {
     owner: Owner,
     params: AcquireParams,
     kind: GrantKind,
-    /// Its open keys, in the order of the request.
+    /// The waiter's open keys, in the order of the request.
     keys: Vec<KeyId>,
 }
 

@@ -38,7 +38,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.set_deadline(name, owner, client, |_| deadline)
     }
 
-    /// As [`renew`](Self::renew), but a lease that ends later keeps its deadline. It is written even then, so that the
+    /// Renews like [`renew`](Self::renew), but a lease that ends later keeps its deadline. It is written even then, so that the
     /// replicas have something to confirm.
     pub(super) fn extend(
         &mut self,

@@ -41,9 +41,9 @@ impl Prolongation {
 /// The prolongations that no transaction has applied yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Prolongations {
-    /// Those of each key, in the order of their commands.
+    /// The prolongations of each key, in the order of their commands.
     pub(super) by_key: BTreeMap<KeyBuf, Vec<Prolongation>>,
-    /// Those of the lock that RENAME or MOVE is taking to another key.
+    /// The prolongations of the lock that RENAME or MOVE is taking to another key.
     moving: Option<Vec<Prolongation>>,
 }
 

@@ -59,12 +59,12 @@ impl Provisional {
 pub enum Acquired {
     /// The reply does not say that the client has the lock, so it may be sent at once.
     Plain(AcquireResult),
-    /// It is a grant or `HELD`. The request counts as a waiter that has this completion.
+    /// The reply is a grant or `HELD`. The request counts as a waiter that has this completion.
     Provisional(Completion, Provisional),
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// As [`acquire`](Self::acquire), on a primary that waits for its replicas.
+    /// Acquires like [`acquire`](Self::acquire), on a primary that waits for its replicas.
     ///
     /// # Errors
     /// A [`Fault`] other than [`Fault::AlreadyHeld`]. Nothing has changed then.
@@ -160,7 +160,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         provisional
     }
 
-    /// As [`renew`](Self::renew), on a primary that waits for its replicas.
+    /// Renews like [`renew`](Self::renew), on a primary that waits for its replicas.
     ///
     /// # Errors
     /// [`Fault::WrongType`].
@@ -190,7 +190,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.extend(name, owner, ttl, client)
     }
 
-    /// As [`raise`](Self::raise), on a primary that waits for its replicas.
+    /// Raises a token like [`raise`](Self::raise), on a primary that waits for its replicas.
     ///
     /// # Errors
     /// Those of [`raise`](Self::raise).

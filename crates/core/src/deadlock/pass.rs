@@ -46,7 +46,7 @@ struct Walk {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct WaitState {
-    /// Its index in the path.
+    /// The wait's index in the path.
     on_path: Option<usize>,
     is_in_resume_list: bool,
     /// The keys before this index don't block it.

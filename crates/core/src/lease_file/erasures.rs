@@ -11,11 +11,11 @@ use core::ops::RangeInclusive;
 /// The locks that have left the server at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
-    /// Those of all databases.
+    /// The locks of all databases.
     All,
-    /// Those of one database.
+    /// The locks of one database.
     Database(Db),
-    /// Those of some hash slots of a cluster.
+    /// The locks of some hash slots of a cluster.
     Slots(&'a [RangeInclusive<u16>]),
 }
 
@@ -23,7 +23,7 @@ pub enum Scope<'a> {
 pub(super) struct Generation(u32);
 
 impl Generation {
-    /// That of the previous process's entries.
+    /// The generation of the previous process's entries.
     pub(super) const PREVIOUS_PROCESS: Self = Self(0);
 
     /// The first one of this process.

@@ -20,9 +20,9 @@ const TIME_TO_STOP: Span = Span::from_secs(15);
 /// Why a server can't spare a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpareRefusal {
-    /// It is a replica itself.
+    /// The server is a replica itself.
     NotPrimary,
-    /// Its setting `replicas` has this value, which is not 1.
+    /// The server's setting `replicas` has this value, which is not 1.
     OtherSetting(u8),
     /// More than one replica is online. Those could confirm grants without this server.
     TooManyReplicas,

@@ -51,9 +51,9 @@ pub enum Protection {
 /// The slots of a primary in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Slots {
-    /// None is migrating. This is a checksum of their numbers.
+    /// No slot is migrating. This is a checksum of their numbers.
     Settled(u32),
-    /// One is migrating key by key, to this node or away from it.
+    /// A slot is migrating key by key, to this node or away from it.
     HalfMoved,
 }
 
@@ -69,13 +69,13 @@ pub struct Link<'a> {
 /// What a replica's connection does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
-    /// It is in a full sync.
+    /// The replica is in a full sync.
     Syncing,
-    /// It gets the replication stream, and has acknowledged lately.
+    /// The replica gets the replication stream, and has acknowledged lately.
     Online,
-    /// It gets the stream, but has not acknowledged for seconds.
+    /// The replica gets the stream, but has not acknowledged for seconds.
     Silent,
-    /// It gets the stream, but has not shown that it runs the module.
+    /// The replica gets the stream, but has not shown that it runs the module.
     Unverified,
 }
 
@@ -109,11 +109,11 @@ pub enum Refusal {
 /// What became of the waiting replies in one [round](super::Quorum::round).
 #[derive(Debug)]
 pub struct Round<T> {
-    /// These may be sent, in this order.
+    /// The replies that may be sent, in this order.
     pub confirmed: Vec<T>,
-    /// These must be replaced by an error. Those about one key are in their order.
+    /// The replies that must be replaced by an error. Replies about one key are in their order.
     pub failed: Vec<T>,
-    /// Why they have failed, if there are any.
+    /// Why the replies in `failed` have failed, if there are any.
     pub refusal: Refusal,
     /// Whether the replicas should be asked to acknowledge.
     pub must_ask: bool,

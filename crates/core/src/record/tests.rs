@@ -155,7 +155,7 @@ fn record_in_all_formats(record: &Record<'_>) -> [Vec<u8>; 4] {
     [first, as_version(1, &today), as_version(2, &today), today]
 }
 
-/// The same bytes as they are stored: without the time of sending.
+/// Converts sent bytes to their stored form: without the time of sending.
 fn unsent(bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     if bytes[0] >= FIRST_WITH_SENT {

@@ -105,7 +105,7 @@ impl Server {
     }
 }
 
-/// It costs the same among few and among many.
+/// Asserts that the work costs the same among few and among many.
 #[track_caller]
 fn is_flat(cost: impl Fn(usize) -> Cost) {
     assert_eq!(cost(1), cost(2_000));

@@ -173,7 +173,7 @@ enum Style {
     Plain,
     /// Shared modes, limits, upgrades, several keys at once, and owners with several requests.
     Rich,
-    /// The same, but most requests take some of five permits.
+    /// The requests of `Rich`, most of which take some of five permits.
     Weighted,
 }
 

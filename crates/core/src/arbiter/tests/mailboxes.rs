@@ -294,7 +294,7 @@ fn a_mailbox_expires_sooner_after_its_connection_has_closed() {
     assert_eq!(server.arbiter.queues().len(), 1);
 }
 
-/// As [`two_waiters`], after B's reader has lost its connection and A has released.
+/// The server of [`two_waiters`], after B's reader has lost its connection and A has released.
 fn reserved_for_b() -> (Server, MailboxId, MailboxId) {
     let (mut server, first, second) = two_waiters();
     server.begin_read(first, 0, 7).unwrap();

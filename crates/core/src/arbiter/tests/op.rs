@@ -55,9 +55,9 @@ pub(super) enum Scope {
 /// The token of a LOCK.FENCE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token {
-    /// So far above the counter.
+    /// A token this far above the counter.
     Above(u64),
-    /// So far below it.
+    /// A token this far below the counter.
     Below(u64),
     /// Further above than the clock allows.
     TooFar,

@@ -26,7 +26,7 @@ enum Rules {
     Single,
     /// Requests for several keys, too. The deferred work runs after each step.
     Several,
-    /// The same, with `max-waiters` set to 3.
+    /// Requests for several keys, with `max-waiters` set to 3.
     Short,
     /// Requests for one key each, and locks that move to other keys.
     Moving,

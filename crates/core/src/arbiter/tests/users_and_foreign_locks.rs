@@ -154,7 +154,7 @@ fn a_cycle_through_a_lock_that_was_just_renamed_is_found() {
     assert!(matches!(closing, Err(Fault::Deadlock(_))), "{closing:?}");
 }
 
-/// Both hold the same lock, so they are surely two different owners.
+/// Both upgrading requests hold the same lock, so they are surely two different owners.
 #[test]
 fn two_upgrades_make_a_cycle_whoever_the_users_are() {
     let mut server = Server::new();

@@ -142,7 +142,7 @@ fn the_reply_to_a_reclaim_counts_only_before_the_old_deadline() {
     assert_eq!(play(&equal_clocks(), None, &history).coverage().reclaims_in_quarantine, 1);
 }
 
-/// This is why the claim assumes that all servers have the module, although there is rule 11.
+/// This history shows why the claim assumes that all servers have the module, although there is rule 11.
 #[test]
 fn no_rule_helps_if_a_server_without_the_module_gives_a_full_sync() {
     let history: [&[Step]; 5] = [

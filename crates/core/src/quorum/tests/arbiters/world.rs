@@ -26,7 +26,7 @@ pub(super) struct Setup {
 pub(super) enum Fate {
     Answered,
     ReplyLost,
-    /// It arrives only with [`Step::Deliver`].
+    /// The request arrives only with [`Step::Deliver`].
     Delayed,
 }
 
@@ -73,7 +73,7 @@ pub(super) enum Step {
 /// How often the cases have happened that a search is about. A search without them would prove nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Coverage {
-    /// These four count the replies that have given their client a valid lease.
+    /// This field and the next three count the replies that have given their client a valid lease.
     pub(super) grants: usize,
     pub(super) upgrades: usize,
     pub(super) grants_in_mailboxes: usize,
