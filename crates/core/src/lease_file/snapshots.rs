@@ -6,101 +6,144 @@
 use crate::coverage::Snapshot;
 use crate::lock::Lease;
 
+/// The two snapshots that the file tracks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Snapshots {
-    saved: Snapshot,
-    last: Snapshot,
-    /// The number of the last snapshot.
-    number: u32,
-    /// The numbers of the oldest and the newest snapshot that may be the saved one.
-    oldest_saved: u32,
-    newest_saved: u32,
+    dump: Dump,
+    last: Begun,
+}
+
+/// Snapshots are numbered in the order in which they begin. Two of them share a number if they contain the same ended leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Number(u32);
+
+/// The snapshot that has begun last.
+#[derive(Clone, Copy, Debug, Default)]
+struct Begun {
+    snapshot: Snapshot,
+    number: Number,
+}
+
+/// The saved snapshot. After a [`LastSnapshot::Unknown`], only a range is known for its number.
+#[derive(Clone, Copy, Debug, Default)]
+struct Dump {
+    /// The newest snapshot that may be the saved one.
+    snapshot: Snapshot,
+    lowest_number: Number,
+    highest_number: Number,
 }
 
 /// Whether the last snapshot has become the dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastSnapshot {
-    /// It has replaced the previous dump.
+    /// The snapshot has replaced the previous dump.
     Saved,
-    /// It has failed, or was written elsewhere.
+    /// The snapshot has failed, or was written elsewhere.
     NotSaved,
-    /// Either may be true.
+    /// The server can't tell whether the snapshot was saved.
     Unknown,
 }
 
 /// Which snapshots contain a lease that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dumped {
-    /// The number of the last snapshot before its end.
-    ended_after: u32,
-    /// Whether the snapshot that was the saved one then contains it, too.
-    in_saved: bool,
+    /// The last snapshot before the lease's end. No later one contains the lease.
+    ended_after: Number,
+    contained_in: ContainedIn,
+}
+
+/// Which of the two tracked snapshots contained a lease when it ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ContainedIn {
+    Last,
+    LastAndDump,
 }
 
 impl Snapshots {
     /// The server has loaded a dump with these leases.
     pub(super) fn loaded(&mut self, snapshot: Snapshot) {
-        self.saved = snapshot;
-        self.last = snapshot;
+        self.dump.snapshot = snapshot;
+        self.last.snapshot = snapshot;
     }
 
     /// The last snapshot. It contains each running lease of the saved one, too.
     pub(super) fn last(&self) -> Snapshot {
-        self.last
+        self.last.snapshot
     }
 
     /// Another snapshot begins.
     pub(super) fn begin(&mut self, snapshot: Snapshot, outcome: LastSnapshot) {
         if outcome != LastSnapshot::NotSaved {
-            self.saved = self.last;
+            self.dump.snapshot = self.last.snapshot;
         }
-        self.last = snapshot;
+        self.last.snapshot = snapshot;
     }
 
     /// The snapshot that has just begun contains none of the leases that have ended.
     pub(super) fn exclude_ended(&mut self, outcome: LastSnapshot) {
-        if outcome != LastSnapshot::NotSaved {
-            self.newest_saved = self.number;
-        }
-        if outcome == LastSnapshot::Saved {
-            self.oldest_saved = self.number;
+        match outcome {
+            LastSnapshot::Saved => self.dump.set_number(self.last.number),
+            LastSnapshot::Unknown => self.dump.highest_number = self.last.number,
+            LastSnapshot::NotSaved => {}
         }
 
-        self.number = self.number.saturating_add(1);
+        self.last.number = self.last.number.next();
     }
 
     /// The dump is replaced by one that contains none of the leases that have ended.
     pub(super) fn replace_dump(&mut self) {
-        self.number = self.number.saturating_add(1);
-        self.oldest_saved = self.number;
-        self.newest_saved = self.number;
+        self.last.number = self.last.number.next();
+        self.dump.set_number(self.last.number);
     }
 
     /// Which snapshots contain a lease that ends now; `None` if neither does.
     pub(super) fn containing(&self, lease: &Lease) -> Option<Dumped> {
-        self.last
-            .may_contain(lease)
-            .then(|| Dumped { ended_after: self.number, in_saved: self.saved.may_contain(lease) })
+        if !self.last.snapshot.may_contain(lease) {
+            return None;
+        }
+
+        let is_in_dump = self.dump.snapshot.may_contain(lease);
+        let contained_in = if is_in_dump { ContainedIn::LastAndDump } else { ContainedIn::Last };
+
+        Some(Dumped { ended_after: self.last.number, contained_in })
     }
 
     /// Whether the saved or the last snapshot may still contain a lease that has ended.
-    pub(super) fn may_contain(&self, Dumped { ended_after, in_saved }: Dumped) -> bool {
-        // A snapshot that has begun after the lease's end does not contain it.
-        let may_saved_be_older = self.oldest_saved <= ended_after;
+    pub(super) fn may_contain(&self, ended: Dumped) -> bool {
+        self.dump.may_contain(ended) || self.last.number == ended.ended_after
+    }
+}
 
-        // The dump may be the one of that time, or the last snapshot that began before the lease ended.
-        let is_in_older_saved = in_saved || ended_after <= self.newest_saved;
+impl Number {
+    fn next(self) -> Self {
+        let Self(number) = self;
+        Self(number.saturating_add(1))
+    }
+}
 
-        (may_saved_be_older && is_in_older_saved) || ended_after == self.number
+impl Dump {
+    fn set_number(&mut self, number: Number) {
+        self.lowest_number = number;
+        self.highest_number = number;
+    }
+
+    fn may_contain(&self, Dumped { ended_after, contained_in }: Dumped) -> bool {
+        match contained_in {
+            // The dump contains the lease only if that one snapshot has been saved since.
+            ContainedIn::Last => (self.lowest_number..=self.highest_number).contains(&ended_after),
+            // The dump contains the lease until a snapshot is saved that has begun after the lease's end.
+            ContainedIn::LastAndDump => self.lowest_number <= ended_after,
+        }
     }
 }
 
 impl Dumped {
     /// For the entries of the previous process, whose dump this one has loaded.
-    pub(super) const BEFORE_START: Self = Self { ended_after: 0, in_saved: true };
+    pub(super) const BEFORE_START: Self =
+        Self { ended_after: Number(0), contained_in: ContainedIn::LastAndDump };
 
-    /// The same for an entry that also stands for an earlier lease, which may be in the saved snapshot.
+    /// Adds the dump to these snapshots, for an entry that also stands for an earlier lease.
     pub(super) fn with_earlier(self) -> Self {
-        Self { in_saved: true, ..self }
+        Self { contained_in: ContainedIn::LastAndDump, ..self }
     }
 }
