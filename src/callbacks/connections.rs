@@ -6,11 +6,12 @@
 
 use crate::ffi::callbacks::BlockedId;
 use crate::ffi::{Ctx, ReadCtx};
-use crate::inbox::submit;
-use crate::message::Message;
-use crate::shared::{clock, timers};
+use crate::state::message::Message;
+use crate::state::shared::{clock, timers};
+use crate::step::closed_connections;
+use crate::step::inbox::submit;
 use crate::waiting::clients::PendingReply;
-use crate::{closed_connections, mailboxes, reply, state};
+use crate::{mailboxes, reply, state};
 
 /// Writes the answer that was decided for a client. Returns whether there was one.
 pub(super) fn answer(ctx: &ReadCtx, client: BlockedId) -> bool {

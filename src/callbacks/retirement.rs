@@ -7,7 +7,7 @@ use crate::ffi::data_type::{self, AuxMode};
 use crate::ffi::{Ctx, QueryCtx, value};
 use crate::server::files::{self, Files};
 use crate::server::settings::{self, RETIRE};
-use crate::shared::{clock, removed_locks, timers};
+use crate::state::shared::{clock, removed_locks, timers};
 use crate::state::{self, State};
 use redislock_core::quorum::Protection;
 use std::ffi::CStr;

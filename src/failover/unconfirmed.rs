@@ -3,7 +3,7 @@
 use crate::ffi::ReadCtx;
 use crate::mailboxes;
 use crate::reply::Error;
-use crate::shared::timers;
+use crate::state::shared::timers;
 use crate::state::{State, Unconfirmed};
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::{Protection, Refusal};

@@ -20,16 +20,16 @@
 //! - The *screening* finds out which replicas run the module, since one without it acknowledges records that it skips.
 //!   A replica is *unverified* until it has answered enough *challenges*: requests that need the module.
 
-use crate::contact;
+use super::contact;
+use super::unconfirmed::fault_of;
 use crate::ffi::{Ctx, QueryCtx, WriteCtx, command_filter, inner_call, replication};
 use crate::logging::{self, Condition};
 use crate::server::cluster;
 use crate::server::replication::links::{self, Connection};
 use crate::server::replication::{acks, resync};
 use crate::server::settings::RETIRE;
-use crate::shared::{clock, is_primary, removed_locks, timers};
+use crate::state::shared::{clock, is_primary, removed_locks, timers};
 use crate::state::{self, State};
-use crate::unconfirmed::fault_of;
 use redislock_core::quorum::{Ack, Link, LinkState, Protection};
 use redislock_core::{Fault, Millis, Outcome};
 

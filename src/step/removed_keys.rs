@@ -1,12 +1,12 @@
 //! Tells the arbiter about locks that were removed without a LOCK command: by DEL, SET, RENAME or an expiry, for example.
 
+use super::inbox::{self, submit};
 use crate::ffi::{QueryCtx, Str};
-use crate::inbox::{self, submit};
 use crate::keyspace::removal::{Removal, Unreported};
 use crate::keyspace::slots::slot_of;
-use crate::message::Message;
 use crate::server::{cluster, lease_file};
-use crate::shared::{clock, removed_locks, timers};
+use crate::state::message::Message;
+use crate::state::shared::{clock, removed_locks, timers};
 use redislock_core::{BreakCause, DeferredEvent, Key};
 
 /// Reports that a lock has left its key, so that its waiters are served and LOCK.LOG shows it. `cause` is `None` if the

@@ -5,10 +5,10 @@
 //! remember what has happened, and must set a timer to deal with it. So each of these parts is borrowed on its own,
 //! and only for a moment.
 
+use super::message::Message;
 use crate::ffi::main_thread::MainThread;
 use crate::ffi::{Ctx, detached};
 use crate::keyspace::RemovedLocks;
-use crate::message::Message;
 use crate::server::clock::Clock;
 use crate::server::{client_events, cluster};
 use crate::waiting::timers::Timers;

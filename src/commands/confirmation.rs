@@ -5,12 +5,12 @@
 //! majority, and the reply waits until that majority has the request's writes. Each of these requests must write, even if
 //! it changes nothing. `arbiter/provisional.rs` in the core says why.
 
+use crate::failover::unconfirmed::fault_of;
 use crate::ffi::{Ctx, Str, WriteCtx};
 use crate::reply::{self, Error, Reply};
-use crate::shared::clock;
+use crate::state::shared::clock;
 use crate::state::{self, State};
 use crate::step::{Step, Transaction};
-use crate::unconfirmed::fault_of;
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::Protection;
 use redislock_core::{AcquireRequest, AcquireResult, Acquired, Fault, Key, Millis, Provisional};

@@ -4,8 +4,8 @@
 use crate::ffi::{Ctx, QueryCtx, WriteCtx};
 use crate::server::replication::{acks, links, sentinels};
 use crate::server::{cluster, lease_file};
-use crate::shared::{clock, timers};
 use crate::state::State;
+use crate::state::shared::{clock, timers};
 use redislock_core::quorum::{Contact, Follower, LinkState, Protection};
 use redislock_core::{Coverage, Fault, Millis, Outcome};
 

@@ -4,8 +4,8 @@
 //! arbiter's memory, and the drain writes afterwards. While a command has borrowed the state, messages wait in the inbox.
 
 use crate::logging;
-use crate::message::Message;
-use crate::shared::{clock, inbox, timers};
+use crate::state::message::Message;
+use crate::state::shared::{clock, inbox, timers};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
 use redislock_core::Millis;

@@ -2,16 +2,30 @@
 //!
 //! The order at the end matters. First the keys are closed, then waiters are answered and timers are set. Keyspace
 //! events are published last, because a module that receives one may send LOCK commands and change keys.
+//!
+//! Before a step asks the core, it catches up on what has happened since the last one:
+//!
+//! | file | what has happened |
+//! |---|---|
+//! | `inbox.rs` | a callback has sent a message |
+//! | `removed_keys.rs` | another command or an expiry has removed a lock |
+//! | `closed_connections.rs` | a connection has closed |
+//! | `recovery.rs` | the server has restarted, and the lease file has leases that the keys lack |
+
+pub(crate) mod closed_connections;
+pub(crate) mod inbox;
+pub(crate) mod recovery;
+pub(crate) mod removed_keys;
 
 use crate::ffi::{QueryCtx, ReadCtx, Str, WriteCtx};
 use crate::keyspace::keys::{Keys, Scope};
+use crate::logging;
 use crate::reply::Error;
 use crate::server::clock::Time;
 use crate::server::{lease_file, writes};
-use crate::shared::{clock, is_primary, removed_locks};
+use crate::state::shared::{clock, is_primary, removed_locks};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
-use crate::{closed_connections, inbox, logging, recovery, removed_keys};
 use redislock_core::lease_file::Unrecovered;
 use redislock_core::{Arbiter, DeferredEvent, Keyspace, Millis, Now, Read, WaiterId};
 use std::cell::RefMut;

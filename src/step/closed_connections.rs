@@ -3,11 +3,11 @@
 //! Most servers report each closed connection. Where that report is [not safe](crate::server::client_events), the module
 //! remembers the connections that have used SESSION or a mailbox, and checks a few of them at a time, in turn.
 
+use super::inbox::submit;
 use crate::ffi::Ctx;
 use crate::ffi::main_thread::MainThread;
-use crate::inbox::submit;
-use crate::message::Message;
 use crate::server::client_events;
+use crate::state::message::Message;
 use redislock_core::{Client, DeferredEvent};
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! The module's state: all that changes and is not in a key, except for the few parts in `shared.rs`.
 
+pub(crate) mod message;
+pub(crate) mod shared;
+
 use crate::ffi::Ctx;
 use crate::ffi::main_thread::MainThread;
 use crate::keyspace::loading::Load;
@@ -15,11 +18,11 @@ use crate::server::replication::snapshot::Snapshot;
 use crate::server::replication::uplink::UplinkWatch;
 use crate::server::settings;
 use crate::server::{cluster, lease_file};
-use crate::shared::{is_primary, removed_locks, timers};
 use crate::waiting::clients::{Clients, PendingReply};
 use once_cell::sync::OnceCell;
 use redislock_core::quorum::{Contact, Notice, Quorum, Screening};
 use redislock_core::{Arbiter, Millis, Provisional};
+use shared::{is_primary, removed_locks, timers};
 use std::cell::RefMut;
 
 /// How many holders of a key LOCK.BUSY shows.
