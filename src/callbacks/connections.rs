@@ -9,7 +9,7 @@ use crate::ffi::{Ctx, ReadCtx};
 use crate::state::message::Message;
 use crate::state::shared::{clock, timers};
 use crate::step::closed_connections;
-use crate::step::inbox::submit;
+use crate::step::dispatch::submit;
 use crate::waiting::clients::PendingReply;
 use crate::{mailboxes, reply, state};
 

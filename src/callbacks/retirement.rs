@@ -7,7 +7,7 @@ use crate::ffi::data_type::{self, AuxMode};
 use crate::ffi::{Ctx, QueryCtx, value};
 use crate::server::files::{self, Files};
 use crate::server::settings::{self, RETIRE};
-use crate::state::shared::{clock, removed_locks, timers};
+use crate::state::shared::{clock, keyspace_state, timers};
 use crate::state::{self, State};
 use redislock_core::quorum::Protection;
 use std::ffi::CStr;
@@ -35,7 +35,7 @@ pub(super) fn tick() {
 pub(super) fn is_complete(state: &State) -> bool {
     RETIRE.is_on()
         && matches!(state.quorum.protection(), Protection::None | Protection::Automatic)
-        && value::count() + removed_locks().evicted().count() == 0
+        && value::count() + keyspace_state().evicted().count() == 0
 }
 
 pub(super) fn forked(ctx: &QueryCtx) {

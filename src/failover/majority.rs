@@ -28,7 +28,7 @@ use crate::server::cluster;
 use crate::server::replication::links::{self, Connection};
 use crate::server::replication::{acks, resync};
 use crate::server::settings::RETIRE;
-use crate::state::shared::{clock, is_primary, removed_locks, timers};
+use crate::state::shared::{clock, is_primary, keyspace_state, timers};
 use crate::state::{self, State};
 use redislock_core::quorum::{Ack, Link, LinkState, Protection};
 use redislock_core::{Fault, Millis, Outcome};
@@ -56,7 +56,7 @@ impl State {
             (Protection::Automatic | Protection::Strict, true) | (Protection::None, _) => false,
         };
 
-        command_filter::set_enabled(is_needed || removed_locks().migrations().needs_filter());
+        command_filter::set_enabled(is_needed || keyspace_state().migrations().needs_filter());
     }
 
     /// Tells the arbiter whether long leases can be confirmed now.

@@ -1,4 +1,4 @@
-//! What a callback reports to the arbiter. `step/inbox.rs` applies these messages.
+//! What a callback reports to the arbiter. `step/dispatch.rs` applies these messages.
 
 use crate::ffi::callbacks::BlockedId;
 use redislock_core::{BreakCause, Client, Completion, Db, DeferredEvent, KeyBuf, Lock};

@@ -22,7 +22,7 @@ use crate::waiting::clients::{Clients, PendingReply};
 use once_cell::sync::OnceCell;
 use redislock_core::quorum::{Contact, Notice, Quorum, Screening};
 use redislock_core::{Arbiter, Millis, Provisional};
-use shared::{is_primary, removed_locks, timers};
+use shared::{is_primary, keyspace_state, timers};
 use std::cell::RefMut;
 
 /// How many holders of a key LOCK.BUSY shows.
@@ -183,7 +183,7 @@ impl State {
 
     /// Whether locks must be written again: after an eviction, or to the AOF after a full sync.
     pub(crate) fn has_locks_to_restore(&self) -> bool {
-        removed_locks().evicted().has_work() || self.load.has_work()
+        keyspace_state().evicted().has_work() || self.load.has_work()
     }
 
     /// When the drain next has something to do for locks, waiters or mailboxes.
@@ -217,5 +217,5 @@ pub(crate) fn has_leases_to_recover() -> bool {
 /// When the first lock expires that has no native TTL, so that the server won't delete it. A replica deletes none.
 #[inline]
 pub(crate) fn next_expiry_without_ttl() -> Option<Millis> {
-    removed_locks().expiries().next_due().filter(|_| is_primary())
+    keyspace_state().expiries().next_due().filter(|_| is_primary())
 }

@@ -8,7 +8,7 @@
 use super::message::Message;
 use crate::ffi::main_thread::MainThread;
 use crate::ffi::{Ctx, detached};
-use crate::keyspace::RemovedLocks;
+use crate::keyspace::KeyspaceState;
 use crate::server::clock::Clock;
 use crate::server::{client_events, cluster};
 use crate::waiting::timers::Timers;
@@ -18,17 +18,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 struct Shared {
     clock: Clock,
     is_primary: AtomicBool,
-    inbox: MainThread<Vec<Message>>,
+    postponed_messages: MainThread<Vec<Message>>,
     timers: MainThread<Timers>,
-    removed_locks: RemovedLocks,
+    keyspace_state: KeyspaceState,
 }
 
 static SHARED: Shared = Shared {
     clock: Clock::new(),
     is_primary: AtomicBool::new(true),
-    inbox: MainThread::new(Vec::new()),
+    postponed_messages: MainThread::new(Vec::new()),
     timers: MainThread::new(Timers::new()),
-    removed_locks: RemovedLocks::new(),
+    keyspace_state: KeyspaceState::new(),
 };
 
 /// Prepares all parts when the module is loaded.
@@ -59,15 +59,15 @@ pub(crate) fn set_primary(is_primary: bool) {
 }
 
 /// The messages that callbacks could not apply at once, oldest first.
-pub(crate) fn inbox() -> RefMut<'static, Vec<Message>> {
-    SHARED.inbox.borrow()
+pub(crate) fn postponed_messages() -> RefMut<'static, Vec<Message>> {
+    SHARED.postponed_messages.borrow()
 }
 
 pub(crate) fn timers() -> RefMut<'static, Timers> {
     SHARED.timers.borrow()
 }
 
-/// The locks that the server or other commands have removed from their keys.
-pub(crate) fn removed_locks() -> &'static RemovedLocks {
-    &SHARED.removed_locks
+/// What the module remembers about its keys between two steps, such as the evicted locks.
+pub(crate) fn keyspace_state() -> &'static KeyspaceState {
+    &SHARED.keyspace_state
 }

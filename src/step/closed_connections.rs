@@ -3,7 +3,7 @@
 //! Most servers report each closed connection. Where that report is [not safe](crate::server::client_events), the module
 //! remembers the connections that have used SESSION or a mailbox, and checks a few of them at a time, in turn.
 
-use super::inbox::submit;
+use super::dispatch::submit;
 use crate::ffi::Ctx;
 use crate::ffi::main_thread::MainThread;
 use crate::server::client_events;

@@ -7,15 +7,15 @@
 //!
 //! | file | what has happened |
 //! |---|---|
-//! | `inbox.rs` | a callback has sent a message |
-//! | `removed_keys.rs` | another command or an expiry has removed a lock |
+//! | `dispatch.rs` | a callback has sent a message |
+//! | `removals.rs` | another command or an expiry has removed a lock |
 //! | `closed_connections.rs` | a connection has closed |
 //! | `recovery.rs` | the server has restarted, and the lease file has leases that the keys lack |
 
 pub(crate) mod closed_connections;
-pub(crate) mod inbox;
+pub(crate) mod dispatch;
 pub(crate) mod recovery;
-pub(crate) mod removed_keys;
+pub(crate) mod removals;
 
 use crate::ffi::{QueryCtx, ReadCtx, Str, WriteCtx};
 use crate::keyspace::keys::{Keys, Scope};
@@ -23,7 +23,7 @@ use crate::logging;
 use crate::reply::Error;
 use crate::server::clock::Time;
 use crate::server::{lease_file, writes};
-use crate::state::shared::{clock, is_primary, removed_locks};
+use crate::state::shared::{clock, is_primary, keyspace_state};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
 use redislock_core::lease_file::Unrecovered;
@@ -57,7 +57,7 @@ pub(crate) fn transact<'a, T>(
 #[inline(always)]
 fn current_state(ctx: &QueryCtx, named: &[Str<'_>]) -> Option<(RefMut<'static, State>, Time)> {
     closed_connections::check(closed_connections::IN_COMMAND);
-    removed_keys::catch_up(ctx, removed_keys::Slots::Of(named));
+    removals::catch_up(ctx, removals::Slots::Of(named));
 
     let time = clock().read();
     let mut state = state::borrow()?;
@@ -107,7 +107,7 @@ impl<'a> Step<'a> {
     pub(crate) fn begin(ctx: &'a WriteCtx, named: &'a [Str<'a>]) -> Option<Self> {
         let (mut state, time) = current_state(ctx, named)?;
 
-        let scope = Scope { ctx, named, is_primary: is_primary(), removed_locks: removed_locks() };
+        let scope = Scope { ctx, named, is_primary: is_primary(), keyspace_state: keyspace_state() };
         let keys = Keys::new(scope, time, std::mem::take(&mut state.record_buffer));
 
         Some(Self { ctx, state, keys, now: time.now })
@@ -143,7 +143,7 @@ impl<'a> Step<'a> {
         }
 
         // Opening a key restores its lock.
-        let evicted = removed_locks().evicted().pending_keys();
+        let evicted = keyspace_state().evicted().pending_keys();
         for key in evicted {
             self.keys.open(key.as_key());
         }
@@ -156,7 +156,7 @@ impl<'a> Step<'a> {
 
     /// Ends the leases that have expired, and hands off all locks that are free.
     pub(crate) fn end_leases_and_hand_off(&mut self) {
-        let expired = removed_locks().expiries().take_expired(self.now.at);
+        let expired = keyspace_state().expiries().take_expired(self.now.at);
 
         // Such a key may have another type by now. Then there is no lease to end.
         self.request(|transaction| expired.iter().for_each(|key| _ = transaction.refresh(key.as_key())));
@@ -197,7 +197,7 @@ impl<'a> Step<'a> {
             self.report_replaced();
         }
 
-        if inbox::has_postponed() || self.state.arbiter.has_results() {
+        if dispatch::has_postponed() || self.state.arbiter.has_results() {
             self.state.answer_waiters(self.ctx, self.now.at);
         }
         self.state.set_timers(self.now.at);
@@ -214,7 +214,7 @@ impl<'a> Step<'a> {
 impl State {
     /// Applies the messages that callbacks have postponed, completes LOCK.LOG, and answers the waits that have ended.
     pub(crate) fn answer_waiters(&mut self, ctx: &ReadCtx, now: Millis) {
-        for message in inbox::take_postponed() {
+        for message in dispatch::take_postponed() {
             self.apply(message, now);
         }
 

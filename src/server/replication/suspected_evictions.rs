@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 const MEMORY: u64 = 10_000;
 
 /// The names of the locks that the primary has deleted lately while a lease ran, and until when that matters.
-pub(crate) struct DeletedLocks {
+pub(crate) struct SuspectedEvictions {
     until: BTreeMap<Box<[u8]>, Millis>,
 }
 
-impl DeletedLocks {
+impl SuspectedEvictions {
     pub(crate) const fn new() -> Self {
         Self { until: BTreeMap::new() }
     }

@@ -1,35 +1,40 @@
-//! What the module remembers about locks that have left their keys.
+//! What the module remembers about its keys between two steps. All of it concerns locks that leave their keys.
 
+use super::encoded::EncodedLocks;
 use super::eviction::evicted::EvictedLocks;
 use super::eviction::expiries::Expiries;
 use super::eviction::migrations::Migrations;
-use super::removal::Removals;
+use super::unlinked::Unexplained;
 use crate::ffi::OpenKey;
 use crate::ffi::main_thread::MainThread;
-use crate::server::replication::deleted_locks::DeletedLocks;
+use crate::server::replication::suspected_evictions::SuspectedEvictions;
 use redislock_core::Db;
 use std::cell::RefMut;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Opening or deleting a key can make the server call the module, which then uses this. So hold no borrow of a part
+/// The parts, each of which is borrowed on its own.
+///
+/// Opening or deleting a key can make the server call the module, which then uses them. So hold no borrow of a part
 /// while you do either.
-pub(crate) struct RemovedLocks {
+pub(crate) struct KeyspaceState {
     evicted: MainThread<EvictedLocks>,
     expiries: MainThread<Expiries>,
     migrations: MainThread<Migrations>,
-    removals: MainThread<Removals>,
-    deleted_by_primary: MainThread<DeletedLocks>,
+    unexplained: MainThread<Unexplained>,
+    encoded: MainThread<EncodedLocks>,
+    suspected_evictions: MainThread<SuspectedEvictions>,
     is_deleting: AtomicBool,
 }
 
-impl RemovedLocks {
+impl KeyspaceState {
     pub(crate) const fn new() -> Self {
         Self {
             evicted: MainThread::new(EvictedLocks::new()),
             expiries: MainThread::new(Expiries::new()),
             migrations: MainThread::new(Migrations::new()),
-            removals: MainThread::new(Removals::new()),
-            deleted_by_primary: MainThread::new(DeletedLocks::new()),
+            unexplained: MainThread::new(Unexplained::new()),
+            encoded: MainThread::new(EncodedLocks::new()),
+            suspected_evictions: MainThread::new(SuspectedEvictions::new()),
             is_deleting: AtomicBool::new(false),
         }
     }
@@ -46,12 +51,16 @@ impl RemovedLocks {
         self.migrations.borrow()
     }
 
-    pub(crate) fn removals(&self) -> RefMut<'_, Removals> {
-        self.removals.borrow()
+    pub(crate) fn unexplained(&self) -> RefMut<'_, Unexplained> {
+        self.unexplained.borrow()
     }
 
-    pub(crate) fn deleted_by_primary(&self) -> RefMut<'_, DeletedLocks> {
-        self.deleted_by_primary.borrow()
+    pub(crate) fn encoded(&self) -> RefMut<'_, EncodedLocks> {
+        self.encoded.borrow()
+    }
+
+    pub(crate) fn suspected_evictions(&self) -> RefMut<'_, SuspectedEvictions> {
+        self.suspected_evictions.borrow()
     }
 
     /// Forgets the evicted locks and the expiries of a database that was flushed; of all databases for `None`.

@@ -1,11 +1,11 @@
 //! Passes the messages of callbacks to the arbiter.
 //!
 //! A callback must not write: its write would become part of the command that is running. So a message only changes the
-//! arbiter's memory, and the drain writes afterwards. While a command has borrowed the state, messages wait in the inbox.
+//! arbiter's memory, and the drain writes afterwards. While a command has borrowed the state, messages are postponed.
 
 use crate::logging;
 use crate::state::message::Message;
-use crate::state::shared::{clock, inbox, timers};
+use crate::state::shared::{clock, postponed_messages, timers};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
 use redislock_core::Millis;
@@ -27,16 +27,16 @@ pub(crate) fn submit(message: Message) {
 
 /// Keeps a message until the next command or drain.
 pub(crate) fn postpone(message: Message) {
-    inbox().push(message);
+    postponed_messages().push(message);
 }
 
 pub(crate) fn has_postponed() -> bool {
-    !inbox().is_empty()
+    !postponed_messages().is_empty()
 }
 
 /// Takes the postponed messages out, oldest first.
 pub(crate) fn take_postponed() -> Vec<Message> {
-    std::mem::take(&mut *inbox())
+    std::mem::take(&mut *postponed_messages())
 }
 
 impl State {
