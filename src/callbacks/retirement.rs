@@ -20,7 +20,7 @@ pub(super) fn configure(state: &mut State) {
         timers().drain_before_sleep();
     }
     if !settings::allow_plain_files() {
-        state.files = Files::default();
+        state.persistence.files = Files::default();
     }
 }
 
@@ -43,14 +43,14 @@ pub(super) fn forked(ctx: &QueryCtx) {
 
     if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
         let plain_at = saves_plain(&state).then(value::created);
-        state.files.aof.begin_next(files::aof(ctx), plain_at);
+        state.persistence.files.aof.begin_next(files::aof(ctx), plain_at);
     }
 }
 
 pub(super) fn saving(ctx: &QueryCtx) {
     if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
         let plain_at = saves_plain(&state).then(value::created);
-        state.files.dump.begin_next(files::dump(ctx), plain_at);
+        state.persistence.files.dump.begin_next(files::dump(ctx), plain_at);
     }
 }
 
@@ -63,7 +63,7 @@ pub(super) fn fields(ctx: &QueryCtx) -> Vec<(&'static CStr, Field)> {
     let [has_aof, is_saving] = persistence_flags(ctx, [c"aof_enabled", c"rdb_bgsave_in_progress"]);
 
     // The first dump appears only when its save ends, and has the data from when that save began.
-    let dump = &mut state.files.dump;
+    let dump = &mut state.persistence.files.dump;
     let is_dump_plain =
         dump.is_plain(files::dump(ctx), created) && !(is_saving && dump.may_appear_with_module_data(created));
 
@@ -72,7 +72,7 @@ pub(super) fn fields(ctx: &QueryCtx) -> Vec<(&'static CStr, Field)> {
         (c"retire_needs_restart", data_type::aux_mode() == AuxMode::Always),
         (c"saves_plain", saves_plain(&state)),
         (c"dump_plain", is_dump_plain),
-        (c"aof_plain", !has_aof || state.files.aof.is_plain(files::aof(ctx), created)),
+        (c"aof_plain", !has_aof || state.persistence.files.aof.is_plain(files::aof(ctx), created)),
     ];
 
     flags.into_iter().map(|(name, is_set)| (name, Field::Number(is_set.into()))).collect()

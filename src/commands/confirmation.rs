@@ -78,7 +78,7 @@ pub(crate) fn confirm<'a>(
     let has_token = result.as_ref().is_ok_and(has_token);
 
     if has_token && kind == RequestKind::Reclaim {
-        step.state().majority.reclaims += 1;
+        step.state().failover.stats.reclaims += 1;
     }
 
     let reply = match (result, provisional) {
@@ -138,7 +138,7 @@ pub(crate) fn check_admitted() -> Result<(), Error> {
     let state = state::borrow().ok_or(Error::BUSY)?;
     let now = clock().now();
 
-    if state.contact.has_given_up(now) {
+    if state.failover.contact.has_given_up(now) {
         return Err(Error::new(reply::maybe_replaced("can't confirm that you still hold the lock")));
     }
     check_request(&state, RequestKind::Lease, now)

@@ -17,7 +17,7 @@ const URGENT_SURVEY_INTERVAL: u64 = 90;
 
 /// Surveys the group if that is due.
 pub(crate) fn update(ctx: &WriteCtx, state: &mut State, now: Millis) {
-    if now < state.majority.next_survey
+    if now < state.failover.contact_survey.due
         || state.quorum.protection() == Protection::None
         || ctx.flags().is_loading()
     {
@@ -25,30 +25,31 @@ pub(crate) fn update(ctx: &WriteCtx, state: &mut State, now: Millis) {
     }
 
     // A pause of writes also holds up the Sentinels' pings, so they take it for a stall. Without surveys, it is one here, too.
-    if state.contact.is_watched() && Ctx::must_not_replicate() {
-        state.majority.next_survey = now.plus(URGENT_SURVEY_INTERVAL);
+    if state.failover.contact.is_watched() && Ctx::must_not_replicate() {
+        state.failover.contact_survey.due = now.plus(URGENT_SURVEY_INTERVAL);
         return;
     }
 
     let is_urgent = if state.quorum.is_primary() {
         survey_as_primary(ctx, state, now);
-        state.contact.is_refusing(now)
+        state.failover.contact.is_refusing(now)
     } else {
-        let may_run = state.uplink.primary_may_run(ctx);
+        let may_run = state.failover.contact_survey.uplink.primary_may_run(ctx);
         state.quorum.set_primary_may_run(may_run);
         !may_run
     };
 
-    state.majority.next_survey = now.plus(if is_urgent { URGENT_SURVEY_INTERVAL } else { SURVEY_INTERVAL });
+    state.failover.contact_survey.due =
+        now.plus(if is_urgent { URGENT_SURVEY_INTERVAL } else { SURVEY_INTERVAL });
 }
 
 fn survey_as_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
     let replicas = followers(ctx);
 
     // Without replicas, only a refusing primary needs the offset.
-    let has_group = !replicas.is_empty() || state.contact.replicas() > 0;
+    let has_group = !replicas.is_empty() || state.failover.contact.replicas() > 0;
     let offset = if has_group { links::offset(ctx) } else { 0 };
-    state.contact.survey(&replicas, offset, now);
+    state.failover.contact.survey(&replicas, offset, now);
 
     survey_voters(ctx, state, now);
 
@@ -57,15 +58,15 @@ fn survey_as_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
     }
 
     // The server aborts if something is replicated while it is paused.
-    if replicas.iter().any(|replica| state.contact.must_ask(replica)) && !Ctx::must_not_replicate() {
+    if replicas.iter().any(|replica| state.failover.contact.must_ask(replica)) && !Ctx::must_not_replicate() {
         acks::request(ctx);
     }
 
     state.apply_contact(now);
-    state.logger.refusal_checked(ctx, &state.contact, now);
+    state.logger.refusal_checked(ctx, &state.failover.contact, now);
 
     // Some clients look for another primary only after an error.
-    if state.contact.has_given_up(now) && !state.arbiter.queues().is_empty() {
+    if state.failover.contact.has_given_up(now) && !state.arbiter.queues().is_empty() {
         let limit = state.renewal_limit(now).unwrap_or(0);
 
         state.arbiter.dismiss_all(&Outcome::Fault(Fault::MaybeReplaced(limit)), now);
@@ -84,33 +85,34 @@ fn followers(ctx: &Ctx) -> Vec<Follower> {
 }
 
 fn survey_voters(ctx: &QueryCtx, state: &mut State, now: Millis) {
-    if !cluster::is_enabled() && state.contact.watch.needs_check(now) && sentinels::has_channels(ctx) {
-        state.contact.watch.note_check(sentinels::subscriptions(ctx) > 0, now);
+    if !cluster::is_enabled() && state.failover.contact.watch.needs_check(now) && sentinels::has_channels(ctx)
+    {
+        state.failover.contact.watch.note_check(sentinels::subscriptions(ctx) > 0, now);
     }
 
-    if state.contact.needs_voters(now) {
+    if state.failover.contact.needs_voters(now) {
         let voters = if cluster::is_enabled() {
             cluster::voters(ctx, clock().read().now)
         } else {
-            sentinels::among(&state.sentinels.describe(ctx))
+            sentinels::among(&state.failover.contact_survey.sentinels.describe(ctx))
         };
 
-        state.contact.note_voters(&voters, now);
+        state.failover.contact.note_voters(&voters, now);
     }
 }
 
 impl State {
     /// Forgets the group, and with it a refusal to grant. Call this at each change of role, and when the rules cease to apply.
     pub(crate) fn reset_contact(&mut self) {
-        self.contact = Contact::default();
-        self.uplink = Default::default();
+        self.failover.contact = Contact::default();
+        self.failover.contact_survey.uplink = Default::default();
         self.logger.forget_refusal();
     }
 
     /// The longest lease that this primary may renew; `None` if it is not refusing.
     #[inline]
     pub(crate) fn renewal_limit(&self, now: Millis) -> Option<u64> {
-        self.contact.renewal_limit(self.quorum.settings().quarantine_time, now)
+        self.failover.contact.renewal_limit(self.quorum.settings().quarantine_time, now)
     }
 
     /// Tells the arbiter and the lease file whether a replica may have replaced this server, or could replace it.
@@ -119,8 +121,8 @@ impl State {
 
         // Only with voters does the next start count as probably replaced. Without them, it must not recover short leases, since
         // it would renew them beside a replica that was promoted by hand.
-        let has_voters = cluster::is_enabled() || self.contact.is_watched();
-        let replicas = self.contact.replicas();
+        let has_voters = cluster::is_enabled() || self.failover.contact.is_watched();
+        let replicas = self.failover.contact.replicas();
 
         lease_file::with(|leases| {
             leases.header.set_replicas(if has_voters { replicas } else { 0 });

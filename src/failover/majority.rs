@@ -23,7 +23,6 @@
 use super::contact;
 use super::unconfirmed::fault_of;
 use crate::ffi::{Ctx, QueryCtx, WriteCtx, command_filter, inner_call, replication};
-use crate::logging::{self, Condition};
 use crate::server::cluster;
 use crate::server::replication::links::{self, Connection};
 use crate::server::replication::{acks, resync};
@@ -49,7 +48,7 @@ impl State {
     /// Registers the command filter if this server needs it now, and removes it if not.
     pub(crate) fn update_command_filter(&self) {
         let is_needed = match (self.quorum.protection(), self.quorum.is_primary()) {
-            (Protection::Majority, true) => self.awaits_acks() || self.majority.may_be_syncing,
+            (Protection::Majority, true) => self.awaits_acks() || self.failover.majority.may_be_syncing,
             // A replica refuses to give full syncs, or watches for CLUSTER FAILOVER.
             (Protection::Majority, false) => true,
             (Protection::Automatic | Protection::Strict, false) => cluster::is_enabled(),
@@ -66,13 +65,14 @@ impl State {
 
     /// Whether an acknowledgement may change something.
     pub(crate) fn awaits_acks(&self) -> bool {
-        self.quorum.has_work() || self.majority.screening.has_unverified()
+        self.quorum.has_work() || self.failover.majority.screening.has_unverified()
     }
 
     /// Schedules a survey of the replicas, before another acknowledgement is counted.
     pub(crate) fn schedule_survey(&mut self) {
-        self.majority.next_survey = Millis::default();
-        self.majority.may_be_syncing = true;
+        self.failover.contact_survey.due = Millis::default();
+        self.failover.majority.next_survey = Millis::default();
+        self.failover.majority.may_be_syncing = true;
 
         self.update_command_filter();
         timers().drain_before_sleep();
@@ -80,7 +80,7 @@ impl State {
 
     /// Schedules a change of the replication id, before this replica connects to its primary.
     pub(crate) fn schedule_full_sync(&mut self) {
-        self.resync.is_due = true;
+        self.failover.resync.is_due = true;
         timers().drain_before_sleep();
     }
 }
@@ -109,7 +109,8 @@ pub(crate) fn update(ctx: &WriteCtx) {
         return;
     }
 
-    let needs_full_sync = std::mem::take(&mut state.resync.is_due) && state.resync.could_resume(ctx);
+    let needs_full_sync =
+        std::mem::take(&mut state.failover.resync.is_due) && state.failover.resync.could_resume(ctx);
     drop(state);
 
     if needs_full_sync {
@@ -119,7 +120,7 @@ pub(crate) fn update(ctx: &WriteCtx) {
     state::with(|state| {
         let now = clock().now();
 
-        if state.majority.next_survey <= now {
+        if state.failover.majority.next_survey <= now {
             survey(ctx, state, now);
         }
         if state.quorum.is_primary() {
@@ -127,7 +128,7 @@ pub(crate) fn update(ctx: &WriteCtx) {
             update_primary(ctx, state, now);
         }
 
-        log_condition(ctx, state, now);
+        state.logger.condition_checked(ctx, &state.quorum, now);
     });
 }
 
@@ -135,21 +136,22 @@ pub(crate) fn update(ctx: &WriteCtx) {
 ///
 /// The server calls the module back while it changes its replication id, so the state must not be borrowed.
 fn force_full_sync(ctx: &WriteCtx) {
-    state::with(|state| state.resync.is_forcing = true);
+    state::with(|state| state.failover.resync.is_forcing = true);
     let is_forced = resync::force(ctx, is_primary());
 
     state::with(|state| {
-        state.resync.is_forcing = false;
-        state.resync.is_awaited |= is_forced;
+        state.failover.resync.is_forcing = false;
+        state.failover.resync.is_awaited |= is_forced;
     });
 }
 
 /// Rule 15: tells the quorum of a cluster node its slots, right after a promotion and from time to time.
 fn check_slots(ctx: &QueryCtx, state: &mut State, now: Millis) {
-    if !cluster::is_enabled() || (state.quorum.knows_slots() && now < state.majority.next_slot_check) {
+    if !cluster::is_enabled() || (state.quorum.knows_slots() && now < state.failover.majority.next_slot_check)
+    {
         return;
     }
-    state.majority.next_slot_check = now.plus(SLOT_CHECK_INTERVAL);
+    state.failover.majority.next_slot_check = now.plus(SLOT_CHECK_INTERVAL);
 
     let failed = state.quorum.note_slots(cluster::own_slots(ctx), now);
     state.fail(failed, &Outcome::Fault(Fault::NoMajority), now);
@@ -181,23 +183,16 @@ fn update_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
     }
 }
 
-/// Logs what has changed since the last call, such as a lost majority or the end of a quarantine.
-fn log_condition(ctx: &Ctx, state: &mut State, now: Millis) {
-    let condition = Condition::of(&state.quorum, now);
-    if let Some(previous) = state.majority.logged.replace(condition) {
-        logging::condition_changed(ctx, previous, condition, state.quorum.quarantine(now));
-    }
-}
-
 /// Reads the state of the replication from INFO.
 fn survey(ctx: &WriteCtx, state: &mut State, now: Millis) {
     let connections = links::connections(ctx);
-    state.majority.may_be_syncing = connections.iter().any(Connection::is_syncing);
+    state.failover.majority.may_be_syncing = connections.iter().any(Connection::is_syncing);
 
     let is_quiet = state.quorum.is_primary()
         && connections.len() == usize::from(state.quorum.settings().replicas)
         && connections.iter().all(|connection| connection.state == LinkState::Online);
-    state.majority.next_survey = now.plus(if is_quiet { QUIET_SURVEY_INTERVAL } else { SURVEY_INTERVAL });
+    state.failover.majority.next_survey =
+        now.plus(if is_quiet { QUIET_SURVEY_INTERVAL } else { SURVEY_INTERVAL });
 
     // If this server may not give a full sync, the filter refuses it. But a PSYNC that the server postpones can get past.
     let is_syncing_replica =
@@ -214,7 +209,7 @@ fn survey(ctx: &WriteCtx, state: &mut State, now: Millis) {
 pub(crate) fn note_skipped_writes(ctx: &Ctx, state: &mut State, now: Millis) {
     state.quorum.forget_skipped_writes(now);
 
-    if let Some(skipped) = state.majority.skipped_writes.check(ctx)
+    if let Some(skipped) = state.failover.majority.skipped_writes.check(ctx)
         && !state.quorum.is_primary()
     {
         state.quorum.skipped_writes(now, skipped);
@@ -225,7 +220,7 @@ pub(crate) fn note_skipped_writes(ctx: &Ctx, state: &mut State, now: Millis) {
 /// Tells the quorum which replicas are connected, and which of them are in a full sync.
 pub(crate) fn note_links(ctx: &Ctx, state: &mut State, connections: &[Connection], now: Millis) {
     let full_syncs = links::full_syncs(ctx);
-    let previous = std::mem::replace(&mut state.majority.full_syncs, full_syncs);
+    let previous = std::mem::replace(&mut state.failover.majority.full_syncs, full_syncs);
     let has_full_sync_begun = full_syncs != previous && full_syncs > 0;
 
     if !state.quorum.is_primary() {
@@ -239,7 +234,7 @@ pub(crate) fn note_links(ctx: &Ctx, state: &mut State, connections: &[Connection
         })
         .collect();
 
-    state.majority.screening.survey(&mut links, now);
+    state.failover.majority.screening.survey(&mut links, now);
     state.quorum.survey(&links, has_full_sync_begun);
 }
 
@@ -252,14 +247,14 @@ fn screen_acks<'a>(
 ) -> Vec<Ack<'a>> {
     let mut acks = acks_of(offsets);
 
-    if state.majority.screening.has_unverified() {
-        let has_one_passed = state.majority.screening.hear(&acks, now);
+    if state.failover.majority.screening.has_unverified() {
+        let has_one_passed = state.failover.majority.screening.hear(&acks, now);
         if has_one_passed {
             survey(ctx, state, now);
         }
     }
 
-    acks.retain(|ack| state.majority.screening.is_verified(ack.address));
+    acks.retain(|ack| state.failover.majority.screening.is_verified(ack.address));
     acks
 }
 
@@ -278,7 +273,7 @@ fn confirm_replies(state: &mut State, written: u64, acks: &[Ack<'_>], now: Milli
         state.wake_readers();
     }
 
-    state.majority.is_ask_due |= round.must_ask;
+    state.failover.majority.is_ask_due |= round.must_ask;
 }
 
 /// Sends what is due to the replicas: the beacon, and a request to acknowledge. If a replica is unverified, that
@@ -289,10 +284,10 @@ fn request_acks(ctx: &WriteCtx, state: &mut State, written: u64, now: Millis) {
         return;
     }
 
-    state.majority.is_ask_due |= send_beacon(ctx, state, now);
+    state.failover.majority.is_ask_due |= send_beacon(ctx, state, now);
 
-    let screening = &mut state.majority.screening;
-    let must_ask = std::mem::take(&mut state.majority.is_ask_due) || screening.is_challenge_due(now);
+    let screening = &mut state.failover.majority.screening;
+    let must_ask = std::mem::take(&mut state.failover.majority.is_ask_due) || screening.is_challenge_due(now);
 
     if must_ask && screening.has_unverified() {
         replication::send_getack_in_transaction(ctx);
@@ -308,7 +303,7 @@ fn request_acks(ctx: &WriteCtx, state: &mut State, written: u64, now: Millis) {
 /// arrive together every time.
 pub(crate) fn read_answers(ctx: &QueryCtx, state: &mut State) {
     if let Some(offsets) = replication::offsets(ctx)
-        && state.majority.screening.hear(&acks_of(&offsets), clock().now())
+        && state.failover.majority.screening.hear(&acks_of(&offsets), clock().now())
     {
         state.schedule_survey();
     }

@@ -3,8 +3,9 @@
 use crate::ffi::ReadCtx;
 use crate::mailboxes;
 use crate::reply::Error;
+use crate::state::State;
+use crate::state::failover::Unconfirmed;
 use crate::state::shared::timers;
-use crate::state::{State, Unconfirmed};
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::{Protection, Refusal};
 use redislock_core::{Completion, Fault, Key, KeyBuf, Millis, Outcome, Provisional};
@@ -64,7 +65,7 @@ impl State {
                 completion.outcome = Outcome::Fault(Fault::LeaseEnded);
             }
 
-            self.majority.long_leases += u64::from(self.quorum.is_long(provisional.length));
+            self.failover.stats.long_leases += u64::from(self.quorum.is_long(provisional.length));
             self.arbiter.confirm(provisional);
             self.deliver(reply, now);
         }
@@ -72,7 +73,7 @@ impl State {
 
     /// Replaces replies by an error, and undoes their grants, the latest one first.
     pub(crate) fn fail(&mut self, failed: Vec<Unconfirmed>, outcome: &Outcome, now: Millis) {
-        self.majority.unconfirmed += failed.len() as u64;
+        self.failover.stats.unconfirmed += failed.len() as u64;
 
         for Unconfirmed { mut reply, provisional } in failed.into_iter().rev() {
             let completion = match &mut reply {

@@ -1,27 +1,23 @@
-//! The module's state: all that changes and is not in a key, except for the few parts in `shared.rs`.
+//! The module's state: what changes and is not in a key.
+//!
+//! A step borrows [`State`] as a whole. `failover.rs` and `persistence.rs` define its larger parts. `shared.rs` has the few
+//! parts that callbacks need in the middle of a step.
 
+pub(crate) mod failover;
 pub(crate) mod message;
+mod persistence;
 pub(crate) mod shared;
 
 use crate::ffi::Ctx;
 use crate::ffi::main_thread::MainThread;
-use crate::keyspace::loading::Load;
-use crate::logging::{Condition, Logger};
-use crate::server::addresses::Addresses;
-use crate::server::files::Files;
-use crate::server::replay_rights::ReplayRights;
-use crate::server::replication::planned_failover::PlannedFailover;
-use crate::server::replication::resync::Resync;
-use crate::server::replication::sentinels::SentinelConnections;
-use crate::server::replication::skipped_writes::SkippedWrites;
-use crate::server::replication::snapshot::Snapshot;
-use crate::server::replication::uplink::UplinkWatch;
-use crate::server::settings;
-use crate::server::{cluster, lease_file};
+use crate::logging::Logger;
+use crate::server::{cluster, lease_file, settings};
 use crate::waiting::clients::{Clients, PendingReply};
+use failover::{Failover, Unconfirmed};
 use once_cell::sync::OnceCell;
-use redislock_core::quorum::{Contact, Notice, Quorum, Screening};
-use redislock_core::{Arbiter, Millis, Provisional};
+use persistence::{Persistence, Restart};
+use redislock_core::quorum::Quorum;
+use redislock_core::{Arbiter, Millis};
 use shared::{is_primary, keyspace_state, timers};
 use std::cell::RefMut;
 
@@ -36,82 +32,22 @@ pub(crate) struct State {
     pub(crate) clients: Clients,
     /// The quarantine, and the replies that wait for the replicas.
     pub(crate) quorum: Quorum<Unconfirmed>,
-    pub(crate) majority: Majority,
-    /// Whether a primary without the setting `replicas` may have been replaced.
-    pub(crate) contact: Contact,
-    pub(crate) sentinels: SentinelConnections,
-    pub(crate) uplink: UplinkWatch,
+    pub(crate) failover: Failover,
+    pub(crate) persistence: Persistence,
     pub(crate) restart: Restart,
-    pub(crate) resync: Resync,
-    pub(crate) planned_failover: PlannedFailover,
-    /// What must still be logged about the last promotion.
-    pub(crate) promotion_notice: Option<Notice>,
-    pub(crate) replay_rights: ReplayRights,
-    pub(crate) load: Load,
-    /// Whether the files of a retired server are plain.
-    pub(crate) files: Files,
+    pub(crate) slot_moves: SlotMoves,
     pub(crate) logger: Logger,
-    pub(crate) addresses: Addresses,
-    /// Whether a lock that arrived with its slot could not be read, so that the migration must be cancelled.
-    pub(crate) has_import_failed: bool,
-    /// Where the search for moved slots goes on.
-    pub(crate) queue_cursor: u64,
     /// Records are encoded into this buffer, so that none is allocated for each.
     pub(crate) record_buffer: Vec<u8>,
 }
 
-/// A reply that waits for the replicas, and what must be done when they confirm it or fail to.
-#[derive(Debug)]
-pub(crate) struct Unconfirmed {
-    pub(crate) reply: PendingReply,
-    pub(crate) provisional: Provisional,
-}
-
-/// What `callbacks/restarts.rs` remembers between two calls.
+/// What a node of a cluster remembers about slots that arrive or leave.
 #[derive(Default)]
-pub(crate) struct Restart {
-    /// Whether the server has had no tick yet, so that a load is that of its start.
-    pub(crate) is_starting: bool,
-    /// Whether it keeps a lease file; `None` while the module is being loaded.
-    pub(crate) keeps_file: Option<bool>,
-    /// Whether the lease file shows that the previous process had leases.
-    pub(crate) has_had_leases: bool,
-    /// How many locks had been created at the last tick.
-    pub(crate) created: usize,
-    /// When the last snapshot began, in seconds of the wall clock.
-    pub(crate) snapshot_began: u64,
-    /// The second of the last save before that snapshot.
-    pub(crate) saved_before_snapshot: u64,
-    /// When to read the settings of a server that does not report their changes.
-    pub(crate) next_poll: Millis,
-    /// How many leases were recovered, and are not logged yet.
-    pub(crate) recovered: u64,
-}
-
-/// What `majority.rs` remembers between two calls, and the counters of INFO for failovers.
-#[derive(Default)]
-pub(crate) struct Majority {
-    /// Whether the replicas must still be asked to acknowledge. That is not possible while the server is paused.
-    pub(crate) is_ask_due: bool,
-    pub(crate) next_survey: Millis,
-    /// When a primary of a cluster next reads its slots.
-    pub(crate) next_slot_check: Millis,
-    /// Whether a full sync may be running: the last survey has found one, or the next one must look.
-    pub(crate) may_be_syncing: bool,
-    /// Which replicas are known to run the module.
-    pub(crate) screening: Screening,
-    /// The server's count of full syncs at the last survey.
-    pub(crate) full_syncs: u64,
-    pub(crate) snapshot: Snapshot,
-    pub(crate) skipped_writes: SkippedWrites,
-    /// The condition that was last written to the log.
-    pub(crate) logged: Option<Condition>,
-    /// How many replies have become errors because the replicas did not confirm them.
-    pub(crate) unconfirmed: u64,
-    /// How many replies have confirmed a lease above `quarantine-time`.
-    pub(crate) long_leases: u64,
-    /// How many requests with RECLAIM have renewed their leases.
-    pub(crate) reclaims: u64,
+pub(crate) struct SlotMoves {
+    /// Whether a lock that arrived with its slot could not be read, so that the migration must be cancelled.
+    pub(crate) has_import_failed: bool,
+    /// Where the search for waiters whose slot has left goes on.
+    pub(crate) queue_cursor: u64,
 }
 
 /// Creates the state when the module is loaded.
@@ -126,21 +62,11 @@ pub(crate) fn start(ctx: &Ctx) {
         arbiter,
         clients: Clients::new(ctx),
         quorum: Quorum::new(settings::of_quorum(), is_primary()),
-        majority: Majority::default(),
-        contact: Contact::default(),
-        sentinels: SentinelConnections::default(),
-        uplink: UplinkWatch::default(),
+        failover: Failover::default(),
+        persistence: Persistence::default(),
         restart: Restart::default(),
-        resync: Resync::default(),
-        planned_failover: PlannedFailover::default(),
-        promotion_notice: None,
-        replay_rights: ReplayRights::default(),
-        load: Load::default(),
-        files: Files::default(),
+        slot_moves: SlotMoves::default(),
         logger: Logger::default(),
-        addresses: Addresses::default(),
-        has_import_failed: false,
-        queue_cursor: 0,
         record_buffer: Vec::new(),
     };
 
@@ -183,7 +109,7 @@ impl State {
 
     /// Whether locks must be written again: after an eviction, or to the AOF after a full sync.
     pub(crate) fn has_locks_to_restore(&self) -> bool {
-        keyspace_state().evicted().has_work() || self.load.has_work()
+        keyspace_state().evicted().has_work() || self.persistence.load.has_work()
     }
 
     /// When the drain next has something to do for locks, waiters or mailboxes.

@@ -3,7 +3,6 @@
 //! A callback must not write: its write would become part of the command that is running. So a message only changes the
 //! arbiter's memory, and the drain writes afterwards. While a command has borrowed the state, messages are postponed.
 
-use crate::logging;
 use crate::state::message::Message;
 use crate::state::shared::{clock, postponed_messages, timers};
 use crate::state::{self, State};
@@ -18,7 +17,7 @@ pub(crate) fn submit(message: Message) {
     let now = clock().now();
 
     state.apply(message, now);
-    logging::resolve_clients(&mut state.arbiter.log, &mut state.addresses);
+    state.logger.resolve_clients(&mut state.arbiter.log);
 
     if state.arbiter.has_work(now) || state.clients.has_due() {
         timers().drain_before_sleep();

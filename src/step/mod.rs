@@ -19,7 +19,6 @@ pub(crate) mod removals;
 
 use crate::ffi::{QueryCtx, ReadCtx, Str, WriteCtx};
 use crate::keyspace::keys::{Keys, Scope};
-use crate::logging;
 use crate::reply::Error;
 use crate::server::clock::Time;
 use crate::server::{lease_file, writes};
@@ -137,8 +136,8 @@ impl<'a> Step<'a> {
     pub(crate) fn restore_locks(&mut self) {
         self.keys.replicate_evicted();
 
-        if self.state.load.has_work() {
-            self.state.load.append_to_aof(self.ctx, clock().read());
+        if self.state.persistence.load.has_work() {
+            self.state.persistence.load.append_to_aof(self.ctx, clock().read());
             self.keys.select_again();
         }
 
@@ -219,7 +218,7 @@ impl State {
         }
 
         self.arbiter.report_late();
-        logging::resolve_clients(&mut self.arbiter.log, &mut self.addresses);
+        self.logger.resolve_clients(&mut self.arbiter.log);
 
         for completion in self.arbiter.take_completions() {
             self.complete(ctx, completion, now);
