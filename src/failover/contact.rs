@@ -1,13 +1,14 @@
 //! Without the setting `replicas`: reads what a server hears of its group. A primary tells that to the core's [`Contact`], and a
 //! replica learns whether its promotion needs a margin.
 
+use super::next_start;
 use crate::ffi::{Ctx, QueryCtx, WriteCtx};
+use crate::server::cluster;
 use crate::server::replication::{acks, links, sentinels};
-use crate::server::{cluster, lease_file};
 use crate::state::State;
 use crate::state::shared::{clock, timers};
 use redislock_core::quorum::{Contact, Follower, LinkState, Protection};
-use redislock_core::{Coverage, Fault, Millis, Outcome};
+use redislock_core::{Fault, Millis, Outcome};
 
 /// The time between two surveys, in milliseconds.
 const SURVEY_INTERVAL: u64 = 490;
@@ -118,16 +119,6 @@ impl State {
     /// Tells the arbiter and the lease file whether a replica may have replaced this server, or could replace it.
     pub(crate) fn apply_contact(&mut self, now: Millis) {
         self.arbiter.limit_renewals(self.renewal_limit(now));
-
-        // Only with voters does the next start count as probably replaced. Without them, it must not recover short leases, since
-        // it would renew them beside a replica that was promoted by hand.
-        let has_voters = cluster::is_enabled() || self.failover.contact.is_watched();
-        let replicas = self.failover.contact.replicas();
-
-        lease_file::with(|leases| {
-            leases.header.set_replicas(if has_voters { replicas } else { 0 });
-            leases.keep_short_leases(self.quorum.is_primary() && (replicas == 0 || has_voters));
-        });
-        self.arbiter.coverage = Coverage::default();
+        next_start::note_group(self);
     }
 }

@@ -1,4 +1,4 @@
-//! Carries out the rules of [`redislock_core::quorum`]: it reads what the replicas have acknowledged, and sends beacons.
+//! With the setting `replicas`: reads what the replicas have acknowledged, and tells the core's quorum.
 //!
 //! One confirmation takes two iterations of the event loop:
 //!
@@ -9,27 +9,21 @@
 //!
 //! The filter only wakes the module, since any client can send the same words. The facts come from ROLE and INFO.
 //!
-//! A filter slows every command of the server, so a primary has it only while it awaits acknowledgements or a full sync
-//! may be running. It still learns of each full sync before the replica gets any data: the server reports each fork, and
-//! the filter refuses a replica that would join a running snapshot.
-//!
 //! Read [`update`] first. These terms come from the core's `quorum`:
 //!
-//! - A *beacon* is a record that tells the replicas the primary's state and settings.
 //! - A *survey* reads the replicas' connections from INFO.
 //! - The *screening* finds out which replicas run the module, since one without it acknowledges records that it skips.
 //!   A replica is *unverified* until it has answered enough *challenges*: requests that need the module.
 
-use super::contact;
+use super::beacon;
 use super::unconfirmed::fault_of;
-use crate::ffi::{Ctx, QueryCtx, WriteCtx, command_filter, inner_call, replication};
+use crate::ffi::{Ctx, QueryCtx, WriteCtx, inner_call, replication};
 use crate::server::cluster;
 use crate::server::replication::links::{self, Connection};
 use crate::server::replication::{acks, resync};
-use crate::server::settings::RETIRE;
-use crate::state::shared::{clock, is_primary, keyspace_state, timers};
+use crate::state::shared::{clock, is_primary, timers};
 use crate::state::{self, State};
-use redislock_core::quorum::{Ack, Link, LinkState, Protection};
+use redislock_core::quorum::{Ack, Link, LinkState};
 use redislock_core::{Fault, Millis, Outcome};
 
 /// The time between two routine surveys of the replicas' connections, in milliseconds.
@@ -45,66 +39,15 @@ const SLOT_CHECK_INTERVAL: u64 = 490;
 const ACK_POLL_INTERVAL: u64 = 1;
 
 impl State {
-    /// Registers the command filter if this server needs it now, and removes it if not.
-    pub(crate) fn update_command_filter(&self) {
-        let is_needed = match (self.quorum.protection(), self.quorum.is_primary()) {
-            (Protection::Majority, true) => self.awaits_acks() || self.failover.majority.may_be_syncing,
-            // A replica refuses to give full syncs, or watches for CLUSTER FAILOVER.
-            (Protection::Majority, false) => true,
-            (Protection::Automatic | Protection::Strict, false) => cluster::is_enabled(),
-            (Protection::Automatic | Protection::Strict, true) | (Protection::None, _) => false,
-        };
-
-        command_filter::set_enabled(is_needed || keyspace_state().migrations().needs_filter());
-    }
-
     /// Tells the arbiter whether long leases can be confirmed now.
     pub(crate) fn update_lease_limit(&mut self, now: Millis) {
         self.arbiter.limit_leases(self.quorum.lease_limit(now));
     }
-
-    /// Whether an acknowledgement may change something.
-    pub(crate) fn awaits_acks(&self) -> bool {
-        self.quorum.has_work() || self.failover.majority.screening.has_unverified()
-    }
-
-    /// Schedules a survey of the replicas, before another acknowledgement is counted.
-    pub(crate) fn schedule_survey(&mut self) {
-        self.failover.contact_survey.due = Millis::default();
-        self.failover.majority.next_survey = Millis::default();
-        self.failover.majority.may_be_syncing = true;
-
-        self.update_command_filter();
-        timers().drain_before_sleep();
-    }
-
-    /// Schedules a change of the replication id, before this replica connects to its primary.
-    pub(crate) fn schedule_full_sync(&mut self) {
-        self.failover.resync.is_due = true;
-        timers().drain_before_sleep();
-    }
 }
 
-/// Brings the quorum up to date with the server's replication, and carries out its decisions.
-///
-/// Call this at most once in a callback of the server, and before that callback writes: only then
-/// does the offset of the replication stream cover every write so far.
-pub(crate) fn update(ctx: &WriteCtx) {
+/// Surveys the replicas if that is due, and on a primary sends the replies that they have confirmed.
+pub(super) fn update(ctx: &WriteCtx) {
     let Some(mut state) = state::borrow() else { return };
-
-    // Even without the setting `replicas`, a beacon can be due: the replicas must drop the last one that they got.
-    if state.quorum.protection() != Protection::Majority {
-        let has_had_locks = state.arbiter.counter.last().get() > 0 || state.restart.has_had_leases;
-        let now = clock().now();
-
-        state.quorum.allow_automatic_beacons(has_had_locks && !RETIRE.is_on(), now);
-        contact::update(ctx, &mut state, now);
-
-        if state.quorum.has_work() && !Ctx::must_not_replicate() {
-            send_beacon(ctx, &mut state, now);
-        }
-        return;
-    }
     if ctx.flags().is_loading() {
         return;
     }
@@ -284,7 +227,7 @@ fn request_acks(ctx: &WriteCtx, state: &mut State, written: u64, now: Millis) {
         return;
     }
 
-    state.failover.majority.is_ask_due |= send_beacon(ctx, state, now);
+    state.failover.majority.is_ask_due |= beacon::send_if_due(ctx, state, now);
 
     let screening = &mut state.failover.majority.screening;
     let must_ask = std::mem::take(&mut state.failover.majority.is_ask_due) || screening.is_challenge_due(now);
@@ -311,12 +254,4 @@ pub(crate) fn read_answers(ctx: &QueryCtx, state: &mut State) {
 
 fn acks_of(offsets: &replication::Offsets) -> Vec<Ack<'_>> {
     offsets.replicas.iter().map(|replica| Ack { address: &replica.address, offset: replica.offset }).collect()
-}
-
-/// Replicates the beacon if one is due, and returns whether it was.
-fn send_beacon(ctx: &WriteCtx, state: &mut State, now: Millis) -> bool {
-    let Some(beacon) = state.quorum.take_beacon(now) else { return false };
-
-    replication::send_record_without_key(ctx, &beacon.encode());
-    true
 }
