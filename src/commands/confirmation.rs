@@ -1,9 +1,11 @@
-//! Runs the requests whose reply says "you hold the lock". Such a reply needs confirmation, and only this file decides
-//! what that means.
+//! Runs the requests whose reply says "you hold the lock". Such a reply needs confirmation, and the commands leave it
+//! to this file to decide what that means.
 //!
 //! Without the setting `replicas`, the reply is sent at once. With it, the request is refused unless the primary has a
 //! majority, and the reply waits until that majority has the request's writes. Each of these requests must write, even if
 //! it changes nothing. `arbiter/provisional.rs` in the core says why.
+//!
+//! A request that is queued here gets its grant later, by a hand-off. `failover/unconfirmed.rs` applies the same rule to it.
 
 use crate::failover::unconfirmed::fault_of;
 use crate::ffi::{Ctx, Str, WriteCtx};
