@@ -20,11 +20,11 @@ use redislock_core::{AcquireRequest, AcquireResult, Acquired, Fault, Key, Millis
 /// What a client asks the server to confirm.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestKind {
-    /// That it gets the lock.
+    /// The client gets the lock.
     Grant,
-    /// That its lease still runs. A server in quarantine can't know that.
+    /// The client's lease still runs. A server in quarantine can't know that.
     Lease,
-    /// Only a new deadline: the client knows that its lease still runs.
+    /// The lease has a new deadline, and no more: the client knows that its lease still runs.
     Reclaim,
 }
 

@@ -13,7 +13,8 @@ use redislock_core::{Fault, Millis, Outcome};
 /// The time between two surveys, in milliseconds.
 const SURVEY_INTERVAL: u64 = 490;
 
-/// The same while a primary refuses to grant, or a replica's primary seems to have ended. Either can end at any moment.
+/// The time between two surveys while a primary refuses to grant, or a replica's primary seems to have ended. Either can
+/// end at any moment.
 const URGENT_SURVEY_INTERVAL: u64 = 90;
 
 /// Surveys the group if that is due.

@@ -29,7 +29,8 @@ use redislock_core::{Fault, Millis, Outcome};
 /// The time between two routine surveys of the replicas' connections, in milliseconds.
 const SURVEY_INTERVAL: u64 = 90;
 
-/// The same while all replicas are online. Events report each change then, except that a replica has fallen silent.
+/// The time between two surveys while all replicas are online. Events report each change then, except that a replica has
+/// fallen silent.
 const QUIET_SURVEY_INTERVAL: u64 = 490;
 
 /// The time between two readings of a cluster node's slots, in milliseconds. No event reports that a migration begins.

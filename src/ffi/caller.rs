@@ -32,8 +32,9 @@ impl Ctx {
         self.apparent_caller()
     }
 
-    /// As [`Ctx::caller`], but it recognizes only the inner command of LOCK.GUARD. That saves 1 % of a lock's cost. Use it only
-    /// where a wrong client gives nobody access, as in the field `client` of LOCK.INFO.
+    /// The client that seems to have sent the command. Unlike [`Ctx::caller`], this recognizes only the inner command of
+    /// LOCK.GUARD, which saves 1 % of a lock's cost. Use it only where a wrong client gives nobody access, as in the field
+    /// `client` of LOCK.INFO.
     pub(crate) fn apparent_caller(&self) -> Option<Client> {
         if IS_GUARDING.load(Ordering::Relaxed) {
             return None;

@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 
 static CLAIMS: MainThread<Claims> = MainThread::new(Claims { first: None, others: HashTable::new() });
 
-/// Random, so that nobody can choose two keys that have the same hash.
+/// Hashes the names of keys. It is random, so that nobody can choose two keys that have the same hash.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 const FIRST: NonZeroU64 = NonZeroU64::MAX;

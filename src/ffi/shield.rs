@@ -40,7 +40,7 @@ pub(crate) fn shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T)
     })
 }
 
-/// As [`shield`], for a callback that holds the server's global lock. All do, except `free`.
+/// Runs a callback that holds the server's global lock in a [`shield`]. All callbacks hold it, except `free`.
 pub(super) fn locked_shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T) -> T {
     // SAFETY: only the functions that the server calls use this one, and `main_thread` lists their threads.
     let _lock = unsafe { ServerLock::assume_held() };

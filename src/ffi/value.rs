@@ -6,7 +6,7 @@ use std::ffi::c_void;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Only the holder of the server's lock writes this, so it needs no atomic addition.
+/// How many locks were created. Only the holder of the server's lock writes this, so it needs no atomic addition.
 static CREATED: AtomicUsize = AtomicUsize::new(0);
 
 static FREED: AtomicUsize = AtomicUsize::new(0);

@@ -21,7 +21,7 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Call this after something else has selected another database in the same context.
+    /// Selects the remembered database again. Call this after something else has selected another one in the same context.
     pub(super) fn select_again(&self) {
         self.switch_to(self.db.get());
     }

@@ -47,7 +47,7 @@ pub(crate) fn aof(ctx: &QueryCtx) -> FileVersion {
     version.unwrap_or_default()
 }
 
-/// Whether one of these files is plain: it has nothing of the module.
+/// Whether the dump or the AOF is plain: it has nothing of the module.
 ///
 /// Each `created` is the number of locks that were created so far. A file counts as plain only while that stays the same.
 #[derive(Default)]
@@ -55,7 +55,7 @@ pub(crate) struct TrackedFile {
     version: FileVersion,
     /// `created` when this version was begun, if it was plain.
     plain_at: Option<usize>,
-    /// The same for the version that may replace it.
+    /// `created` when the version that may replace this one was begun, if it was plain.
     next_plain_at: Option<usize>,
 }
 
@@ -89,7 +89,7 @@ impl TrackedFile {
     }
 }
 
-/// Both files. The default is that neither is known to be plain.
+/// The dump and the AOF. The default is that neither is known to be plain.
 #[derive(Default)]
 pub(crate) struct Files {
     pub(crate) dump: TrackedFile,

@@ -19,7 +19,7 @@ pub(crate) struct Persistence {
 pub(crate) struct Restart {
     /// Whether the server has had no tick yet, so that a load is that of its start.
     pub(crate) is_starting: bool,
-    /// Whether it keeps a lease file; `None` while the module is being loaded.
+    /// Whether the server keeps a lease file; `None` while the module is being loaded.
     pub(crate) keeps_file: Option<bool>,
     /// Whether the lease file shows that the previous process had leases.
     pub(crate) has_had_leases: bool,
@@ -27,7 +27,7 @@ pub(crate) struct Restart {
     pub(crate) created: usize,
     /// When the last snapshot began, in seconds of the wall clock.
     pub(crate) snapshot_began: u64,
-    /// The second of the last save before that snapshot.
+    /// The second of the last save before the last snapshot began.
     pub(crate) saved_before_snapshot: u64,
     /// When to read the settings of a server that does not report their changes.
     pub(crate) next_poll: Millis,

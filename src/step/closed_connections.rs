@@ -23,7 +23,7 @@ struct Watched {
     ids: BTreeSet<u64>,
     /// The next check begins at this id.
     next: u64,
-    /// The next check takes these out of turn.
+    /// The connections that the next check takes out of turn.
     suspects: Vec<u64>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn watch(ctx: &Ctx) {
     }
 }
 
-/// This connection is probably about to close.
+/// Has the next check look at a connection that is probably about to close.
 pub(crate) fn suspect(id: u64) {
     let mut watched = WATCHED.borrow();
 
@@ -55,7 +55,7 @@ pub(crate) fn suspect(id: u64) {
     }
 }
 
-/// Checks the suspects and so many other connections, and reports those that have closed.
+/// Checks the suspects and `count` other connections, and reports those that have closed.
 #[inline]
 pub(crate) fn check(count: usize) {
     if !client_events::are_safe() {

@@ -47,7 +47,7 @@ pub(crate) struct Clients {
     decided: BTreeMap<BlockedId, PendingReply>,
     /// Clients to be unblocked at the end of this iteration, in the order of their answers.
     due: Vec<Blocked>,
-    /// Clients that the server has answered itself, to be unblocked then, too.
+    /// Clients that the server has answered itself. They are unblocked at the end of this iteration, too.
     answered_otherwise: Vec<Blocked>,
     /// Whether CLIENT UNBLOCK may end a wait on this server.
     may_unblock: bool,

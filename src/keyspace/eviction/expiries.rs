@@ -6,7 +6,7 @@
 use super::deadlines::Deadlines;
 use redislock_core::{Db, Key, KeyBuf, Millis};
 
-/// How many of these locks are expired in one event-loop iteration.
+/// How many locks without a native TTL are expired in one event-loop iteration.
 const BATCH: usize = 1_000;
 
 pub(crate) struct Expiries {

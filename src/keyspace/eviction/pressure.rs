@@ -9,7 +9,7 @@ pub(super) struct Pressure {
     is_full: bool,
     /// The holders of the locks that were evicted since the server's last tick.
     holders: usize,
-    /// The other keys that were evicted since then.
+    /// The keys of other types that were evicted since the server's last tick.
     others: usize,
     /// The holders that were evicted since the server counts as full.
     cost: usize,

@@ -34,7 +34,7 @@ impl SuspectedEvictions {
         self.until.retain(|_, until| *until > now);
     }
 
-    /// Whether such a lock may still be held. This forgets all.
+    /// Whether a lock that the primary has deleted may still be held. This forgets all deletions.
     pub(crate) fn take_any(&mut self, now: Millis) -> bool {
         std::mem::take(&mut self.until).into_values().any(|until| until > now)
     }

@@ -47,7 +47,7 @@ fn is_in_handshake(ctx: &QueryCtx) -> bool {
     inner_call::link_state(ctx).is_some_and(|state| state == "handshake")
 }
 
-/// Whether this replica has closed the link itself, after so many seconds of silence.
+/// Whether this replica has closed the link itself, after `silence` seconds in which nothing arrived.
 fn has_timed_out(ctx: &QueryCtx, silence: u64) -> bool {
     let timeout = || decimal(inner_call::server_setting(ctx, c"repl-timeout")?.as_bytes());
 
