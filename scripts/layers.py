@@ -56,7 +56,7 @@ def expand(tree: str) -> Iterator[str]:
 
 def paths_in(file: Path) -> Iterator[str]:
     """The paths that a file imports, or spells out from `crate` or `super`."""
-    code = re.split(r"^#\[cfg\(test\)\]\nmod \w+ \{", file.read_text(), flags=re.MULTILINE)[0]
+    code = re.split(r"^#\[cfg\(test\)\]\n(?:pub\(\w+\) )?mod \w+ \{", file.read_text(), flags=re.MULTILINE)[0]
     code = re.sub(r"//.*", "", code)
     use = r"\buse\s+([\w:{][^;]*);"
 
