@@ -15,7 +15,7 @@ use crate::state::{self, State};
 use crate::step::{Step, Transaction};
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::Protection;
-use redislock_core::{AcquireRequest, AcquireResult, Acquired, Fault, Key, Millis, Provisional};
+use redislock_core::{AcquireRequest, AcquireResult, Acquired, Fault, Key, Moment, Provisional};
 
 /// What a client asks the server to confirm.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,7 +180,7 @@ fn admit(step: &mut Step<'_>, kind: RequestKind, recipient: Recipient) -> Result
 
 /// Checks that this primary has a majority, and is not in quarantine. A reclaim needs only the majority.
 #[inline(never)]
-fn check_request(state: &State, kind: RequestKind, now: Millis) -> Result<(), Error> {
+fn check_request(state: &State, kind: RequestKind, now: Moment) -> Result<(), Error> {
     if state.quorum.protection() != Protection::Majority {
         return Ok(());
     }

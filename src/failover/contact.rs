@@ -8,17 +8,17 @@ use crate::server::replication::{acks, links, sentinels};
 use crate::state::State;
 use crate::state::shared::{clock, timers};
 use redislock_core::quorum::{Contact, Follower, LinkState, Protection};
-use redislock_core::{Fault, Millis, Outcome};
+use redislock_core::{Fault, Moment, Outcome, Span};
 
-/// The time between two surveys, in milliseconds.
-const SURVEY_INTERVAL: u64 = 490;
+/// The time between two surveys.
+const SURVEY_INTERVAL: Span = Span::from_millis(490);
 
 /// The time between two surveys while a primary refuses to grant, or a replica's primary seems to have ended. Either can
 /// end at any moment.
-const URGENT_SURVEY_INTERVAL: u64 = 90;
+const URGENT_SURVEY_INTERVAL: Span = Span::from_millis(90);
 
 /// Surveys the group if that is due.
-pub(crate) fn update(ctx: &WriteCtx, state: &mut State, now: Millis) {
+pub(crate) fn update(ctx: &WriteCtx, state: &mut State, now: Moment) {
     if now < state.failover.contact_survey.due
         || state.quorum.protection() == Protection::None
         || ctx.flags().is_loading()
@@ -45,7 +45,7 @@ pub(crate) fn update(ctx: &WriteCtx, state: &mut State, now: Millis) {
         now.plus(if is_urgent { URGENT_SURVEY_INTERVAL } else { SURVEY_INTERVAL });
 }
 
-fn survey_as_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
+fn survey_as_primary(ctx: &WriteCtx, state: &mut State, now: Moment) {
     let replicas = followers(ctx);
 
     // Without replicas, only a refusing primary needs the offset.
@@ -69,7 +69,7 @@ fn survey_as_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
 
     // Some clients look for another primary only after an error.
     if state.failover.contact.has_given_up(now) && !state.arbiter.queues().is_empty() {
-        let limit = state.renewal_limit(now).unwrap_or(0);
+        let limit = state.renewal_limit(now).unwrap_or(Span::ZERO);
 
         state.arbiter.dismiss_all(&Outcome::Fault(Fault::MaybeReplaced(limit)), now);
         timers().drain_before_sleep();
@@ -86,7 +86,7 @@ fn followers(ctx: &Ctx) -> Vec<Follower> {
         .collect()
 }
 
-fn survey_voters(ctx: &QueryCtx, state: &mut State, now: Millis) {
+fn survey_voters(ctx: &QueryCtx, state: &mut State, now: Moment) {
     if !cluster::is_enabled() && state.failover.contact.watch.needs_check(now) && sentinels::has_channels(ctx)
     {
         state.failover.contact.watch.note_check(sentinels::subscriptions(ctx) > 0, now);
@@ -113,12 +113,12 @@ impl State {
 
     /// The longest lease that this primary may renew; `None` if it is not refusing.
     #[inline]
-    pub(crate) fn renewal_limit(&self, now: Millis) -> Option<u64> {
+    pub(crate) fn renewal_limit(&self, now: Moment) -> Option<Span> {
         self.failover.contact.renewal_limit(self.quorum.settings().quarantine_time, now)
     }
 
     /// Tells the arbiter and the lease file whether a replica may have replaced this server, or could replace it.
-    pub(crate) fn apply_contact(&mut self, now: Millis) {
+    pub(crate) fn apply_contact(&mut self, now: Moment) {
         self.arbiter.limit_renewals(self.renewal_limit(now));
         next_start::note_group(self);
     }

@@ -24,24 +24,24 @@ use crate::server::replication::{acks, resync};
 use crate::state::shared::{clock, is_primary, timers};
 use crate::state::{self, State};
 use redislock_core::quorum::{Ack, Link, LinkState};
-use redislock_core::{Fault, Millis, Outcome};
+use redislock_core::{Fault, Moment, Outcome, Span};
 
-/// The time between two routine surveys of the replicas' connections, in milliseconds.
-const SURVEY_INTERVAL: u64 = 90;
+/// The time between two routine surveys of the replicas' connections.
+const SURVEY_INTERVAL: Span = Span::from_millis(90);
 
 /// The time between two surveys while all replicas are online. Events report each change then, except that a replica has
 /// fallen silent.
-const QUIET_SURVEY_INTERVAL: u64 = 490;
+const QUIET_SURVEY_INTERVAL: Span = Span::from_millis(490);
 
-/// The time between two readings of a cluster node's slots, in milliseconds. No event reports that a migration begins.
-const SLOT_CHECK_INTERVAL: u64 = 490;
+/// The time between two readings of a cluster node's slots. No event reports that a migration begins.
+const SLOT_CHECK_INTERVAL: Span = Span::from_millis(490);
 
-/// How often to wake a server that an acknowledgement does not wake, while replies wait. In milliseconds.
-const ACK_POLL_INTERVAL: u64 = 1;
+/// How often to wake a server that an acknowledgement does not wake, while replies wait.
+const ACK_POLL_INTERVAL: Span = Span::MILLISECOND;
 
 impl State {
     /// Tells the arbiter whether long leases can be confirmed now.
-    pub(crate) fn update_lease_limit(&mut self, now: Millis) {
+    pub(crate) fn update_lease_limit(&mut self, now: Moment) {
         self.arbiter.limit_leases(self.quorum.lease_limit(now));
     }
 }
@@ -90,7 +90,7 @@ fn force_full_sync(ctx: &WriteCtx) {
 }
 
 /// Rule 15: tells the quorum of a cluster node its slots, right after a promotion and from time to time.
-fn check_slots(ctx: &QueryCtx, state: &mut State, now: Millis) {
+fn check_slots(ctx: &QueryCtx, state: &mut State, now: Moment) {
     if !cluster::is_enabled() || (state.quorum.knows_slots() && now < state.failover.majority.next_slot_check)
     {
         return;
@@ -102,7 +102,7 @@ fn check_slots(ctx: &QueryCtx, state: &mut State, now: Millis) {
 }
 
 /// Handles the replicas' acknowledgements, and adapts the filter, the timer and the arbiter to the result.
-fn update_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
+fn update_primary(ctx: &WriteCtx, state: &mut State, now: Moment) {
     if state.awaits_acks()
         && let Some(offsets) = replication::offsets(ctx)
     {
@@ -128,7 +128,7 @@ fn update_primary(ctx: &WriteCtx, state: &mut State, now: Millis) {
 }
 
 /// Reads the state of the replication from INFO.
-fn survey(ctx: &WriteCtx, state: &mut State, now: Millis) {
+fn survey(ctx: &WriteCtx, state: &mut State, now: Moment) {
     let connections = links::connections(ctx);
     state.failover.majority.may_be_syncing = connections.iter().any(Connection::is_syncing);
 
@@ -150,7 +150,7 @@ fn survey(ctx: &WriteCtx, state: &mut State, now: Millis) {
 }
 
 /// Tells the quorum if this replica has skipped a write of its primary.
-pub(crate) fn note_skipped_writes(ctx: &Ctx, state: &mut State, now: Millis) {
+pub(crate) fn note_skipped_writes(ctx: &Ctx, state: &mut State, now: Moment) {
     state.quorum.forget_skipped_writes(now);
 
     if let Some(skipped) = state.failover.majority.skipped_writes.check(ctx)
@@ -162,7 +162,7 @@ pub(crate) fn note_skipped_writes(ctx: &Ctx, state: &mut State, now: Millis) {
 }
 
 /// Tells the quorum which replicas are connected, and which of them are in a full sync.
-pub(crate) fn note_links(ctx: &Ctx, state: &mut State, connections: &[Connection], now: Millis) {
+pub(crate) fn note_links(ctx: &Ctx, state: &mut State, connections: &[Connection], now: Moment) {
     let full_syncs = links::full_syncs(ctx);
     let previous = std::mem::replace(&mut state.failover.majority.full_syncs, full_syncs);
     let has_full_sync_begun = full_syncs != previous && full_syncs > 0;
@@ -187,7 +187,7 @@ fn screen_acks<'a>(
     ctx: &WriteCtx,
     state: &mut State,
     offsets: &'a replication::Offsets,
-    now: Millis,
+    now: Moment,
 ) -> Vec<Ack<'a>> {
     let mut acks = acks_of(offsets);
 
@@ -203,7 +203,7 @@ fn screen_acks<'a>(
 }
 
 /// Sends the replies that are confirmed, and fails those that won't be. `written` is this primary's own offset.
-fn confirm_replies(state: &mut State, written: u64, acks: &[Ack<'_>], now: Millis) {
+fn confirm_replies(state: &mut State, written: u64, acks: &[Ack<'_>], now: Moment) {
     let round = state.quorum.round(now, written, acks);
     let has_replies = !round.confirmed.is_empty() || !round.failed.is_empty();
     state.confirm(round.confirmed, now);
@@ -222,7 +222,7 @@ fn confirm_replies(state: &mut State, written: u64, acks: &[Ack<'_>], now: Milli
 
 /// Sends what is due to the replicas: the beacon, and a request to acknowledge. If a replica is unverified, that
 /// request is a challenge.
-fn request_acks(ctx: &WriteCtx, state: &mut State, written: u64, now: Millis) {
+fn request_acks(ctx: &WriteCtx, state: &mut State, written: u64, now: Moment) {
     // The server aborts if something is replicated while it is paused.
     if Ctx::must_not_replicate() {
         return;

@@ -8,7 +8,7 @@ use crate::state::failover::Unconfirmed;
 use crate::state::shared::timers;
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::{Protection, Refusal};
-use redislock_core::{Completion, Fault, Key, KeyBuf, Millis, Outcome, Provisional};
+use redislock_core::{Completion, Fault, Key, KeyBuf, Moment, Outcome, Provisional};
 
 /// The error that a client gets for a refusal.
 pub(crate) fn fault_of(refusal: Refusal) -> Fault {
@@ -22,7 +22,7 @@ pub(crate) fn fault_of(refusal: Refusal) -> Fault {
 
 impl State {
     /// Answers a waiter. With the setting `replicas`, a grant waits for them first.
-    pub(crate) fn complete(&mut self, ctx: &ReadCtx, mut completion: Completion, now: Millis) {
+    pub(crate) fn complete(&mut self, ctx: &ReadCtx, mut completion: Completion, now: Moment) {
         let lease_of = |key: Key<'_>, owner: &[u8]| mailboxes::lease_of(ctx, key, owner);
         let provisional = match self.quorum.protection() {
             Protection::Majority => self.arbiter.make_provisional(&mut completion, now, lease_of),
@@ -55,7 +55,7 @@ impl State {
     }
 
     /// Sends the replies that a majority has confirmed.
-    pub(crate) fn confirm(&mut self, confirmed: Vec<Unconfirmed>, now: Millis) {
+    pub(crate) fn confirm(&mut self, confirmed: Vec<Unconfirmed>, now: Moment) {
         for Unconfirmed { mut reply, provisional } in confirmed {
             if let PendingReply::Completion(completion) = &mut reply
                 && provisional.has_expired(now)
@@ -72,7 +72,7 @@ impl State {
     }
 
     /// Replaces replies by an error, and undoes their grants, the latest one first.
-    pub(crate) fn fail(&mut self, failed: Vec<Unconfirmed>, outcome: &Outcome, now: Millis) {
+    pub(crate) fn fail(&mut self, failed: Vec<Unconfirmed>, outcome: &Outcome, now: Moment) {
         self.failover.stats.unconfirmed += failed.len() as u64;
 
         for Unconfirmed { mut reply, provisional } in failed.into_iter().rev() {

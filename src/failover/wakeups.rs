@@ -8,7 +8,7 @@ use crate::ffi::command_filter;
 use crate::server::cluster;
 use crate::state::State;
 use crate::state::shared::{keyspace_state, timers};
-use redislock_core::Millis;
+use redislock_core::Moment;
 use redislock_core::quorum::Protection;
 
 impl State {
@@ -32,8 +32,8 @@ impl State {
 
     /// Schedules a survey of the replicas, before another acknowledgement is counted.
     pub(crate) fn schedule_survey(&mut self) {
-        self.failover.contact_survey.due = Millis::default();
-        self.failover.majority.next_survey = Millis::default();
+        self.failover.contact_survey.due = Moment::START;
+        self.failover.majority.next_survey = Moment::START;
         self.failover.majority.may_be_syncing = true;
 
         self.update_command_filter();

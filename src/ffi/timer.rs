@@ -6,6 +6,7 @@ use super::context::{Ctx, Rights};
 use super::rights::WriteCtx;
 use super::shield::locked_shield;
 use redis_module::raw;
+use redislock_core::Span;
 use std::ffi::c_void;
 use std::ptr::{null_mut, without_provenance_mut};
 
@@ -20,9 +21,9 @@ pub(crate) struct Timer {
 const LONGEST: i64 = 1_000_000;
 
 impl Timer {
-    /// Fires after this many milliseconds or earlier. With 0 it fires in the same event-loop iteration.
-    pub(crate) fn start(ctx: &Ctx, purpose: Purpose, millis: u64) -> Self {
-        let period = i64::try_from(millis).unwrap_or(LONGEST).min(LONGEST);
+    /// Fires after this delay or earlier. Without a delay it fires in the same event-loop iteration.
+    pub(crate) fn start(ctx: &Ctx, purpose: Purpose, delay: Span) -> Self {
+        let period = i64::try_from(delay.as_millis()).unwrap_or(LONGEST).min(LONGEST);
         let data = without_provenance_mut(purpose as usize);
 
         // SAFETY: a living context; the data is a number.

@@ -8,7 +8,7 @@ use crate::server::replication::snapshot::Snapshot;
 use crate::server::replication::uplink::UplinkWatch;
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::{Contact, Notice, Screening};
-use redislock_core::{Millis, Provisional};
+use redislock_core::{Moment, Provisional};
 
 /// What the shell remembers about the server's replication.
 #[derive(Default)]
@@ -27,9 +27,9 @@ pub(crate) struct Failover {
 pub(crate) struct Majority {
     /// Whether the replicas must still be asked to acknowledge. That is not possible while the server is paused.
     pub(crate) is_ask_due: bool,
-    pub(crate) next_survey: Millis,
+    pub(crate) next_survey: Moment,
     /// When a primary of a cluster next reads its slots.
-    pub(crate) next_slot_check: Millis,
+    pub(crate) next_slot_check: Moment,
     /// Whether a full sync may be running: the last survey has found one, or the next one must look.
     pub(crate) may_be_syncing: bool,
     /// Which replicas are known to run the module.
@@ -44,7 +44,7 @@ pub(crate) struct Majority {
 #[derive(Default)]
 pub(crate) struct ContactSurvey {
     /// When the next survey is due.
-    pub(crate) due: Millis,
+    pub(crate) due: Moment,
     pub(crate) sentinels: SentinelConnections,
     pub(crate) uplink: UplinkWatch,
 }

@@ -17,7 +17,7 @@ use failover::{Failover, Unconfirmed};
 use once_cell::sync::OnceCell;
 use persistence::{Persistence, Restart};
 use redislock_core::quorum::Quorum;
-use redislock_core::{Arbiter, Millis};
+use redislock_core::{Arbiter, Moment};
 use shared::{is_primary, keyspace_state, timers};
 use std::cell::RefMut;
 
@@ -86,7 +86,7 @@ pub(crate) fn with<T>(call: impl FnOnce(&mut State) -> T) -> Option<T> {
 
 impl State {
     /// Gives a reply to its mailbox or to its blocked client. A grant for a client that is gone is undone.
-    pub(crate) fn deliver(&mut self, reply: PendingReply, now: Millis) {
+    pub(crate) fn deliver(&mut self, reply: PendingReply, now: Moment) {
         let for_client = match reply {
             PendingReply::Completion(completion) => {
                 self.arbiter.post(completion, now).map(PendingReply::Completion)
@@ -113,7 +113,7 @@ impl State {
     }
 
     /// When the drain next has something to do for locks, waiters or mailboxes.
-    pub(crate) fn next_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn next_due(&self, now: Moment) -> Option<Moment> {
         if self.arbiter.has_work(now) || self.has_locks_to_restore() || has_leases_to_recover() {
             return Some(now);
         }
@@ -123,7 +123,7 @@ impl State {
 
     /// Sets the timers: for the clients that must be answered now, and for the next drain.
     #[inline]
-    pub(crate) fn set_timers(&self, now: Millis) {
+    pub(crate) fn set_timers(&self, now: Moment) {
         let due = self.next_due(now);
         let mut timers = timers();
 
@@ -142,6 +142,6 @@ pub(crate) fn has_leases_to_recover() -> bool {
 
 /// When the first lock expires that has no native TTL, so that the server won't delete it. A replica deletes none.
 #[inline]
-pub(crate) fn next_expiry_without_ttl() -> Option<Millis> {
+pub(crate) fn next_expiry_without_ttl() -> Option<Moment> {
     keyspace_state().expiries().next_due().filter(|_| is_primary())
 }

@@ -3,7 +3,7 @@
 use crate::keyspace::loading::Load;
 use crate::server::files::Files;
 use crate::server::replay_rights::ReplayRights;
-use redislock_core::Millis;
+use redislock_core::Moment;
 
 /// What the shell remembers about the dump and the AOF.
 #[derive(Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Restart {
     /// The second of the last save before the last snapshot began.
     pub(crate) saved_before_snapshot: u64,
     /// When to read the settings of a server that does not report their changes.
-    pub(crate) next_poll: Millis,
+    pub(crate) next_poll: Moment,
     /// How many leases were recovered, and are not logged yet.
     pub(crate) recovered: u64,
 }

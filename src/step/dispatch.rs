@@ -7,7 +7,7 @@ use crate::state::message::Message;
 use crate::state::shared::{clock, postponed_messages, timers};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
-use redislock_core::Millis;
+use redislock_core::Moment;
 
 /// Applies a message, and schedules a drain if that leaves something to do. In the middle of a command, the message
 /// waits for its end.
@@ -40,7 +40,7 @@ pub(crate) fn take_postponed() -> Vec<Message> {
 
 impl State {
     /// Applies a message to the arbiter and the blocked clients. This writes to no key.
-    pub(crate) fn apply(&mut self, message: Message, now: Millis) {
+    pub(crate) fn apply(&mut self, message: Message, now: Moment) {
         match message {
             Message::Deferred(event) => self.arbiter.defer(event),
             Message::Removed { key, lock, cause } => self.arbiter.removed(now, key.as_key(), &lock, cause),
@@ -67,7 +67,7 @@ impl State {
     }
 
     /// Removes the request of a client that no longer waits. A read needs no clean-up: it sends nothing when it ends.
-    fn withdraw(&mut self, subject: Option<Subject>, now: Millis) {
+    fn withdraw(&mut self, subject: Option<Subject>, now: Moment) {
         if let Some(Subject::Request(id)) = subject {
             self.arbiter.forget(id, now);
         }

@@ -26,7 +26,7 @@ use crate::state::shared::{clock, is_primary, keyspace_state};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
 use redislock_core::lease_file::Unrecovered;
-use redislock_core::{Arbiter, DeferredEvent, Keyspace, Millis, Now, Read, WaiterId};
+use redislock_core::{Arbiter, DeferredEvent, Keyspace, Moment, Now, Read, WaiterId};
 use std::cell::RefMut;
 
 /// The core's transaction over the server's keys.
@@ -212,7 +212,7 @@ impl<'a> Step<'a> {
 
 impl State {
     /// Applies the messages that callbacks have postponed, completes LOCK.LOG, and answers the waits that have ended.
-    pub(crate) fn answer_waiters(&mut self, ctx: &ReadCtx, now: Millis) {
+    pub(crate) fn answer_waiters(&mut self, ctx: &ReadCtx, now: Moment) {
         for message in dispatch::take_postponed() {
             self.apply(message, now);
         }

@@ -4,7 +4,7 @@
 //! take about as much as the locks themselves, and the server would evict other keys to make room for it. So
 //! neighboring entries share one allocation.
 
-use redislock_core::{Db, Key, KeyBuf, Millis};
+use redislock_core::{Db, Key, KeyBuf, Moment};
 use std::collections::BTreeMap;
 
 /// The most entries in one chunk. Each change copies a chunk.
@@ -13,11 +13,11 @@ const CHUNK_MAX: usize = 32;
 /// The bytes of an entry before its name: the deadline, the database, and the length of the name.
 const HEADER: usize = 8 + 4 + 4;
 
-type Entry<'a> = (Millis, Key<'a>);
+type Entry<'a> = (Moment, Key<'a>);
 
 pub(super) struct Deadlines {
     /// The packed entries in their order, by the first one of each chunk. No chunk is empty.
-    chunks: BTreeMap<(Millis, KeyBuf), Box<[u8]>>,
+    chunks: BTreeMap<(Moment, KeyBuf), Box<[u8]>>,
 }
 
 impl Deadlines {
@@ -34,7 +34,7 @@ impl Deadlines {
         self.chunks.values().flat_map(|chunk| unpack(chunk))
     }
 
-    pub(super) fn insert(&mut self, deadline: Millis, key: Key<'_>) {
+    pub(super) fn insert(&mut self, deadline: Moment, key: Key<'_>) {
         let chunk = self.take_chunk(deadline, key);
         let mut entries: Vec<_> = unpack(&chunk).collect();
 
@@ -45,14 +45,14 @@ impl Deadlines {
         self.put(&entries);
     }
 
-    pub(super) fn remove(&mut self, deadline: Millis, key: Key<'_>) {
+    pub(super) fn remove(&mut self, deadline: Moment, key: Key<'_>) {
         let chunk = self.take_chunk(deadline, key);
         let entries: Vec<_> = unpack(&chunk).filter(|entry| *entry != (deadline, key)).collect();
         self.put(&entries);
     }
 
     /// Takes out the keys whose deadlines have come, but not many more than `most`.
-    pub(super) fn take_due(&mut self, now: Millis, most: usize) -> Vec<KeyBuf> {
+    pub(super) fn take_due(&mut self, now: Moment, most: usize) -> Vec<KeyBuf> {
         let mut keys = Vec::new();
 
         while keys.len() < most
@@ -79,7 +79,7 @@ impl Deadlines {
     }
 
     /// Takes out the chunk in which an entry belongs.
-    fn take_chunk(&mut self, deadline: Millis, key: Key<'_>) -> Box<[u8]> {
+    fn take_chunk(&mut self, deadline: Moment, key: Key<'_>) -> Box<[u8]> {
         let before = self.chunks.range(..=(deadline, key.to_buf())).next_back();
         let first = before.or_else(|| self.chunks.first_key_value()).map(|(first, _)| first.clone());
 
@@ -101,9 +101,9 @@ fn pack(entries: &[Entry<'_>]) -> Box<[u8]> {
     let size = entries.iter().map(|(_, key)| HEADER + key.name.len()).sum();
     let mut bytes = Vec::with_capacity(size);
 
-    for (Millis(deadline), Key { db: Db(db), name }) in entries {
+    for (deadline, Key { db: Db(db), name }) in entries {
         let length = u32::try_from(name.len()).expect("no server takes a key of 4 GB");
-        bytes.extend_from_slice(&deadline.to_ne_bytes());
+        bytes.extend_from_slice(&deadline.as_millis().to_ne_bytes());
         bytes.extend_from_slice(&db.to_ne_bytes());
         bytes.extend_from_slice(&length.to_ne_bytes());
         bytes.extend_from_slice(name);
@@ -120,16 +120,20 @@ fn unpack(mut bytes: &[u8]) -> impl Iterator<Item = Entry<'_>> {
         let (name, rest) = rest.split_at(u32::from_ne_bytes(*length) as usize);
         bytes = rest;
 
-        Some((Millis(u64::from_ne_bytes(*deadline)), Key { db: Db(u32::from_ne_bytes(*db)), name }))
+        Some((
+            Moment::from_millis(u64::from_ne_bytes(*deadline)),
+            Key { db: Db(u32::from_ne_bytes(*db)), name },
+        ))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redislock_core::Span;
     use std::collections::BTreeSet;
 
-    fn entries(set: &Deadlines) -> Vec<(Millis, KeyBuf)> {
+    fn entries(set: &Deadlines) -> Vec<(Moment, KeyBuf)> {
         set.iter().map(|(deadline, key)| (deadline, key.to_buf())).collect()
     }
 
@@ -145,12 +149,12 @@ mod tests {
         };
 
         for _ in 0..5_000 {
-            let deadline = Millis(below(50));
+            let deadline = Moment::from_millis(below(50));
             let key = KeyBuf { db: Db(below(2) as u32), name: vec![7; below(5) as usize].into() };
 
             match below(500) {
                 0 => {
-                    let later = model.split_off(&(deadline.plus(1), KeyBuf::default()));
+                    let later = model.split_off(&(deadline.plus(Span::MILLISECOND), KeyBuf::default()));
                     let due: Vec<_> = model.into_iter().map(|(_, key)| key).collect();
                     assert_eq!(set.take_due(deadline, usize::MAX), due);
                     model = later;
@@ -177,10 +181,10 @@ mod tests {
     fn what_is_due_comes_in_batches() {
         let mut set = Deadlines::new();
         for number in 0..1_000_u32 {
-            set.insert(Millis(5), Key { db: Db(0), name: &number.to_be_bytes() });
+            set.insert(Moment::from_millis(5), Key { db: Db(0), name: &number.to_be_bytes() });
         }
 
-        let taken = set.take_due(Millis(5), 100).len();
+        let taken = set.take_due(Moment::from_millis(5), 100).len();
         assert!((100..100 + CHUNK_MAX).contains(&taken), "{taken}");
         assert_eq!(set.iter().count(), 1_000 - taken);
     }

@@ -4,7 +4,7 @@
 //! `volatile-lru`. The server then never expires the key. So its end is scheduled here, and the drain deletes it.
 
 use super::deadlines::Deadlines;
-use redislock_core::{Db, Key, KeyBuf, Millis};
+use redislock_core::{Db, Key, KeyBuf, Moment};
 
 /// How many locks without a native TTL are expired in one event-loop iteration.
 const BATCH: usize = 1_000;
@@ -25,30 +25,30 @@ impl Expiries {
 
     /// Has the module expire the lock of this key at `end`.
     #[cold]
-    pub(crate) fn schedule_expiry(&mut self, key: Key<'_>, end: Millis) {
+    pub(crate) fn schedule_expiry(&mut self, key: Key<'_>, end: Moment) {
         self.deadlines.insert(end, key);
     }
 
     /// Cancels the expiry at `end`, if there is one: the lock has a native TTL again, or has left its key.
     #[cold]
-    pub(crate) fn cancel_expiry(&mut self, key: Key<'_>, end: Millis) {
+    pub(crate) fn cancel_expiry(&mut self, key: Key<'_>, end: Moment) {
         if !self.is_empty() {
             self.deadlines.remove(end, key);
         }
     }
 
     /// When the next lock expires. Every command asks, and nearly always there is none.
-    pub(crate) fn next_due(&self) -> Option<Millis> {
+    pub(crate) fn next_due(&self) -> Option<Moment> {
         if self.is_empty() { None } else { self.first_deadline() }
     }
 
     #[cold]
-    fn first_deadline(&self) -> Option<Millis> {
+    fn first_deadline(&self) -> Option<Moment> {
         self.deadlines.iter().next().map(|(end, _)| end)
     }
 
     /// Takes out a batch of the keys whose locks have expired.
-    pub(crate) fn take_expired(&mut self, now: Millis) -> Vec<KeyBuf> {
+    pub(crate) fn take_expired(&mut self, now: Moment) -> Vec<KeyBuf> {
         self.deadlines.take_due(now, BATCH)
     }
 

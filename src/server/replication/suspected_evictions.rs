@@ -3,16 +3,16 @@
 //! The primary replicates an eviction as a DEL, and the restored lock after it. Before Redis 7.2, a command can come in between.
 //! If that is FAILOVER, the replica takes over without the lock, although it has the whole stream.
 
-use redislock_core::Millis;
+use redislock_core::{Moment, Span};
 use std::collections::BTreeMap;
 
-/// For how long a deletion counts, in milliseconds. A planned failover gives up earlier by default. An older deletion was a
+/// For how long a deletion counts. A planned failover gives up earlier by default. An older deletion was a
 /// client's, since the primary would have written the lock back.
-const MEMORY: u64 = 10_000;
+const MEMORY: Span = Span::from_secs(10);
 
 /// The names of the locks that the primary has deleted lately while a lease ran, and until when that matters.
 pub(crate) struct SuspectedEvictions {
-    until: BTreeMap<Box<[u8]>, Millis>,
+    until: BTreeMap<Box<[u8]>, Moment>,
 }
 
 impl SuspectedEvictions {
@@ -21,7 +21,7 @@ impl SuspectedEvictions {
     }
 
     /// The primary has deleted a lock whose last lease ends at `end`.
-    pub(crate) fn deleted(&mut self, name: &[u8], end: Millis, now: Millis) {
+    pub(crate) fn deleted(&mut self, name: &[u8], end: Moment, now: Moment) {
         self.until.insert(name.into(), end.min(now.plus(MEMORY)));
     }
 
@@ -30,12 +30,12 @@ impl SuspectedEvictions {
         self.until.remove(name);
     }
 
-    pub(crate) fn forget_old(&mut self, now: Millis) {
+    pub(crate) fn forget_old(&mut self, now: Moment) {
         self.until.retain(|_, until| *until > now);
     }
 
     /// Whether a lock that the primary has deleted may still be held. This forgets all deletions.
-    pub(crate) fn take_any(&mut self, now: Millis) -> bool {
+    pub(crate) fn take_any(&mut self, now: Moment) -> bool {
         std::mem::take(&mut self.until).into_values().any(|until| until > now)
     }
 }
