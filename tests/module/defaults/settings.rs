@@ -46,7 +46,7 @@ fn a_wrong_value_of_quarantine_is_refused() {
 
 #[track_caller]
 fn assert_offers_both_times(message: &str) {
-    let offer = "set 'quarantine-time', too: to 30000 for short pauses, or to your longest TTL for the full guarantee";
+    let offer = "set 'quarantine-time', too: usually to 30000, and on a Redlock node to your longest TTL";
 
     assert!(message.contains(offer), "{message}");
 }
