@@ -4,7 +4,7 @@
 //! | file | the setting `replicas` | job |
 //! |---|---|---|
 //! | `majority.rs` | on | reads the replicas' acknowledgements |
-//! | `unconfirmed.rs` | on | holds replies back until a majority has their writes |
+//! | `unconfirmed.rs` | on or off | answers waiters; with the setting, holds a reply back until a majority has its writes |
 //! | `contact.rs` | off | finds out whether this primary may have been replaced |
 //! | `next_start.rs` | on or off | tells the lease file whether a replica could replace this server while it is down |
 //! | `beacon.rs` | on or off | tells the replicas the primary's state |

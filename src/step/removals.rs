@@ -28,7 +28,8 @@ pub(crate) enum Reason {
     Moved,
     /// A command such as DEL or MIGRATE has deleted the key.
     Deleted,
-    /// The server has expired or evicted the lock, and it won't be restored.
+    /// The server has expired or evicted the lock, and it won't be restored. Valkey also reports a client's EXPIRE into the
+    /// past like this, so a lease may still run.
     Expired,
     /// Another value has replaced the lock.
     Replaced,
@@ -67,6 +68,7 @@ fn break_cause(unlinked: &UnlinkedLock, reason: Reason) -> Option<BreakCause> {
         Reason::Moved => None,
         // MIGRATE deletes the lock that it has sent.
         Reason::Deleted if unlinked.was_encoded => None,
+        // An expired lock has ended here, even if a dump has just encoded it.
         Reason::Deleted | Reason::Expired => Some(BreakCause::Deletion),
         Reason::Replaced => Some(BreakCause::Replacement),
     }

@@ -145,7 +145,7 @@ fn reply_for(request: Request, outcome: &Outcome, kind: ReplyKind) -> Option<Rep
     }
 }
 
-/// Steps: `step.rs` and `drain.rs`.
+/// Steps: `step/mod.rs` and `drain.rs`.
 impl Shell {
     /// Carries out what the quorums have decided, and does the deferred work, until nothing is left.
     pub(super) fn settle(&mut self) {
