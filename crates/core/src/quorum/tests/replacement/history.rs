@@ -26,6 +26,27 @@ pub(super) enum Fault {
     Crash,
     /// An operator has a replica promoted. The primary may stall around that time.
     Failover,
+    /// The first replica closes its link for good.
+    ReplicaLeaves,
+    /// An operator removes the first replica, and sends SENTINEL RESET to each Sentinel.
+    ScaleIn,
+    /// The first replica's machine is gone. All Sentinels hang for a while, since they wait for its name.
+    MachineDown,
+}
+
+/// What else happens around the fault. The default is nothing, and `rare.rs` draws the other values.
+#[derive(Debug, Default)]
+pub(super) struct Circumstances {
+    /// Whether the primary was itself promoted at the start of the history.
+    pub(super) is_newly_promoted: bool,
+    /// How long after the fault the Sentinels open a closed connection again.
+    pub(super) sentinel_delay: Span,
+    /// For how long the replicas are in a full sync after a restart.
+    pub(super) full_sync: Span,
+    /// Whether a slow command, which is too short for a stall, recurs after the fault.
+    pub(super) has_slow_commands: bool,
+    /// When an administrator says that the primary was not replaced.
+    pub(super) resumption: Option<TrueTime>,
 }
 
 #[derive(Debug)]
@@ -37,7 +58,7 @@ pub(super) struct History {
     pub(super) is_replica_off: bool,
     pub(super) fault: Fault,
     pub(super) begin: TrueTime,
-    /// For how long the primary is away each time.
+    /// For how long the primary is away each time, or the Sentinels hang.
     pub(super) length: Span,
     /// The time between two stalls of a series. With one step, they are consecutive turns of the event loop.
     pub(super) breath: Span,
@@ -45,10 +66,12 @@ pub(super) struct History {
     pub(super) promotion: Option<TrueTime>,
     /// How long after that the other replicas follow it.
     pub(super) reconfiguration: Span,
-    /// How long after the promotion each Sentinel turns to the successor. The last one leads the failover.
+    /// How long after the promotion each Sentinel turns to the successor. The last one leads the failover. In a scale-in, these
+    /// are the delays of the resets.
     pub(super) switches: [Span; 3],
     /// How long after a restart the replicas connect again.
     pub(super) reconnection: Span,
+    pub(super) circumstances: Circumstances,
 }
 
 impl History {
@@ -83,13 +106,14 @@ impl History {
             reconfiguration: between(dice, STEP, secs(15)),
             switches: [switch + between(dice, Span::ZERO, ms(300)), switch, between(dice, switch, secs(15))],
             reconnection: between(dice, STEP, secs(3)),
+            circumstances: Circumstances::default(),
         };
 
         history.promotion = history.draw_promotion(dice);
         history
     }
 
-    fn draw_promotion(&self, dice: &mut Dice) -> Option<TrueTime> {
+    pub(super) fn draw_promotion(&self, dice: &mut Dice) -> Option<TrueTime> {
         if self.fault == Fault::Failover {
             return Some(between(dice, self.begin - secs(3), self.begin + secs(5)));
         }
@@ -123,7 +147,50 @@ impl History {
     }
 
     pub(super) fn is_running(&self, time: TrueTime) -> bool {
-        self.fault == Fault::Partition || !self.is_away(time)
+        match self.fault {
+            Fault::Stalls(_) | Fault::Crash | Fault::Failover => {
+                !self.is_away(time) && !self.is_in_slow_command(time)
+            }
+            Fault::Partition | Fault::ReplicaLeaves | Fault::ScaleIn | Fault::MachineDown => true,
+        }
+    }
+
+    /// A slow command takes the last four seconds of every ten.
+    fn is_in_slow_command(&self, time: TrueTime) -> bool {
+        let phase = ms(time.saturating_sub(self.end()).as_millis() % 10_000);
+
+        self.circumstances.has_slow_commands && phase >= secs(6)
+    }
+
+    /// Whether the first replica hangs, with its link open.
+    pub(super) fn is_first_replica_hanging(&self, time: TrueTime) -> bool {
+        (self.is_replica_off && time >= secs(5)) || (self.fault == Fault::MachineDown && time >= self.begin)
+    }
+
+    /// Whether the first replica has closed its link without a promotion.
+    pub(super) fn has_first_replica_left(&self, time: TrueTime) -> bool {
+        matches!(self.fault, Fault::ReplicaLeaves | Fault::ScaleIn) && time >= self.begin
+    }
+
+    /// Whether the replicas that are connected are in a full sync.
+    pub(super) fn are_replicas_syncing(&self, time: TrueTime) -> bool {
+        let start = self.end() + self.reconnection;
+
+        (start..start + self.circumstances.full_sync).contains(&time)
+    }
+
+    pub(super) fn do_sentinels_hang(&self, time: TrueTime) -> bool {
+        self.fault == Fault::MachineDown && self.is_away(time)
+    }
+
+    /// Whether a Sentinel opens a connection now if it has none.
+    pub(super) fn can_sentinels_connect(&self, time: TrueTime) -> bool {
+        !(self.end()..self.end() + self.circumstances.sentinel_delay).contains(&time)
+    }
+
+    /// Whether this Sentinel gets SENTINEL RESET now.
+    pub(super) fn is_sentinel_reset(&self, index: usize, time: TrueTime) -> bool {
+        self.fault == Fault::ScaleIn && time == self.begin + self.switches[index]
     }
 
     pub(super) fn is_partitioned(&self, time: TrueTime) -> bool {
@@ -148,7 +215,9 @@ impl History {
         let is_noticed_late = match self.fault {
             Fault::Failover => self.deployment == Deployment::ByHand || self.length > Span::ZERO,
             Fault::Stalls(count) => count > 1 && self.length <= secs(5),
-            Fault::Partition | Fault::Crash => false,
+            Fault::Partition | Fault::Crash | Fault::ReplicaLeaves | Fault::ScaleIn | Fault::MachineDown => {
+                false
+            }
         };
 
         if is_noticed_late { secs(30) } else { secs(5) }

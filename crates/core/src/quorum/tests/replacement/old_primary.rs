@@ -11,6 +11,9 @@ use std::vec::Vec;
 /// When a replica or Sentinel counts as silent.
 const SILENT_AFTER: Span = Span::from_secs(4);
 
+/// When the server closes a connection that a partition has silenced. For a replica, that is the default `repl-timeout`.
+const CLOSED_AFTER: Span = Span::from_secs(60);
+
 /// The server's clock at this time of the history.
 pub(super) fn clock(time: TrueTime) -> Moment {
     Moment::from_millis(1_000_000).plus(time)
@@ -42,9 +45,14 @@ pub(super) struct OldPrimary<'a> {
 
 impl<'a> OldPrimary<'a> {
     pub(super) fn new(history: &'a History) -> Self {
+        let contact = match history.circumstances.is_newly_promoted {
+            true => Contact::promoted(clock(TrueTime::ZERO)),
+            false => Contact::default(),
+        };
+
         Self {
             history,
-            contact: Contact::default(),
+            contact,
             next_survey: TrueTime::ZERO,
             offset: 0,
             replicas: vec![None; history.replicas],
@@ -88,13 +96,27 @@ impl<'a> OldPrimary<'a> {
             return;
         }
 
+        if self.history.circumstances.resumption == Some(time) {
+            assert!(self.contact.resume(clock(time)), "the primary does not refuse: {:?}", self.history);
+        }
         if self.next_survey <= time {
             self.survey(time);
         }
-        if !self.history.is_partitioned(time) {
+
+        if self.history.is_partitioned(time) {
+            self.close_silent_connections(time);
+        } else {
             self.read_replicas(time);
         }
-        self.read_voters(time);
+        if !self.history.do_sentinels_hang(time) {
+            self.read_voters(time);
+        }
+    }
+
+    fn close_silent_connections(&mut self, time: TrueTime) {
+        for connection in self.replicas.iter_mut().chain(&mut self.voters) {
+            connection.take_if(|link| time - link.heard >= CLOSED_AFTER);
+        }
     }
 
     fn crash(&mut self) {
@@ -109,7 +131,7 @@ impl<'a> OldPrimary<'a> {
         let now = clock(time);
         let follower = |link: &Connection| Follower {
             is_silent: time - link.heard >= SILENT_AFTER,
-            offset: Some(link.offset),
+            offset: (!self.history.are_replicas_syncing(time)).then_some(link.offset),
         };
         let followers: Vec<Follower> = self.replicas.iter().flatten().map(follower).collect();
 
@@ -155,9 +177,10 @@ impl<'a> OldPrimary<'a> {
 
         for (index, replica) in self.replicas.iter_mut().enumerate() {
             let delay = if index == 0 { Span::ZERO } else { history.reconfiguration };
-            let is_off = index == 0 && history.is_replica_off && time >= secs(5);
+            let is_off = index == 0 && history.is_first_replica_hanging(time);
+            let has_left = index == 0 && history.has_first_replica_left(time);
 
-            if history.is_promoted_for(delay, time) || history.are_links_closed(time) {
+            if has_left || history.is_promoted_for(delay, time) || history.are_links_closed(time) {
                 *replica = None;
             } else if !is_off {
                 let link = replica.get_or_insert_default();
@@ -179,7 +202,13 @@ impl<'a> OldPrimary<'a> {
         {
             let knows_successor = !is_partitioned && history.is_promoted_for(history.switches[index], time);
 
+            if history.is_sentinel_reset(index, time) {
+                *voter = None;
+            }
+
             match voter {
+                None if history.deployment == Deployment::Sentinel
+                    && !history.can_sentinels_connect(time) => {}
                 Some(link) if link.knows_successor == knows_successor => {
                     link.heard = if time - link.heard >= secs(1) { time } else { link.heard };
                 }
