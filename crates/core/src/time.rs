@@ -8,7 +8,10 @@ use core::time::Duration;
 
 /// A point on the server's steady (monotonic) clock. The clock also runs while the machine is suspended.
 ///
-/// All its arithmetic saturates, so a point never wraps.
+/// Two clocks that can stand still use this type, too: the uptime by which mailboxes age, and the time in which a primary has
+/// a majority. Their readings must not be compared with those of the steady clock.
+///
+/// All arithmetic saturates, so a point never wraps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment {
     millis: u64,

@@ -1,7 +1,7 @@
 //! Which leases a dump may contain. If one of them ends, only its entry keeps a start from bringing it back.
 //!
 //! No event says which snapshot becomes the dump: a child may fail, or write an AOF or a full sync. So the file tracks two
-//! snapshots: the newest saved snapshot, and the last snapshot that has begun. Each new snapshot replaces one of them.
+//! snapshots: the dump, and the last snapshot that has begun. Each new snapshot replaces one of them.
 
 use crate::coverage::Snapshot;
 use crate::lock::Lease;
@@ -13,7 +13,8 @@ pub(super) struct Snapshots {
     last: Begun,
 }
 
-/// Snapshots are numbered in the order in which they begin. Two of them share a number if they contain the same ended leases.
+/// Snapshots are numbered in the order in which they begin. The number does not rise while leases are unrecovered, because
+/// each snapshot then contains the same ended leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Number(u32);
 
@@ -24,10 +25,10 @@ struct Begun {
     number: Number,
 }
 
-/// The saved snapshot. After a [`LastSnapshot::Unknown`], only a range is known for its number.
+/// The snapshot that a start would load. After a [`LastSnapshot::Unknown`], only a range is known for its number.
 #[derive(Clone, Copy, Debug, Default)]
 struct Dump {
-    /// The newest snapshot that may be the saved one.
+    /// The newest snapshot that may be the dump.
     snapshot: Snapshot,
     lowest_number: Number,
     highest_number: Number,
@@ -66,7 +67,7 @@ impl Snapshots {
         self.last.snapshot = snapshot;
     }
 
-    /// The last snapshot. It contains each running lease of the saved one, too.
+    /// The last snapshot. It contains each running lease of the dump, too.
     pub(super) fn last(&self) -> Snapshot {
         self.last.snapshot
     }
@@ -108,7 +109,7 @@ impl Snapshots {
         Some(Dumped { ended_after: self.last.number, contained_in })
     }
 
-    /// Whether the saved or the last snapshot may still contain a lease that has ended.
+    /// Whether the dump or the last snapshot may still contain a lease that has ended.
     pub(super) fn may_contain(&self, ended: Dumped) -> bool {
         self.dump.may_contain(ended) || self.last.number == ended.ended_after
     }
