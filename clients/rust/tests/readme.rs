@@ -1,9 +1,12 @@
-//! The README's section "Testing". A doctest only compiles it, since it would not run a `#[tokio::test]`.
+//! The README's examples for tests and for blocking work. Their doctests only compile them.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
-use redislock_client::{Error, Locker};
+use redislock_client::{Error, Guard, Locker};
 use redislock_testkit::{Server, Version, module_path};
+use tokio::sync::oneshot;
+use tokio::task::{JoinError, spawn_blocking};
 
 /// The code under test. It returns false if somebody else is shipping the order.
 async fn ship(locker: &Locker, key: &str, work: impl Future<Output = ()>) -> Result<bool, Error> {
@@ -64,6 +67,41 @@ fn this_file_has_the_example() {
     );
 
     assert!(include_str!("readme.rs").contains(&on_our_server));
+}
+
+async fn run_blocking(guard: Guard, work: impl FnOnce() + Send + 'static) -> Result<(), JoinError> {
+    spawn_blocking(move || {
+        work();
+        drop(guard);
+    })
+    .await
+}
+
+#[tokio::test]
+async fn blocking_work_keeps_its_lock_when_its_caller_is_cancelled() -> Result<(), Error> {
+    let (_, from_example) = include_str!("../README.md").split_once("async fn run_blocking").expect("it");
+    let (example, _) = from_example.split_once("```").expect("its end");
+    assert!(include_str!("readme.rs").contains(example));
+
+    let server = start_server();
+    let locker = connect(&server);
+    let guard = locker.lock("k").acquire().await?;
+
+    let (started, has_started) = oneshot::channel();
+    let (finish, may_finish) = mpsc::channel();
+    let work = move || {
+        started.send(()).unwrap();
+        may_finish.recv().unwrap()
+    };
+
+    let handler = tokio::spawn(run_blocking(guard, work));
+    has_started.await.unwrap();
+    handler.abort();
+    assert!(handler.await.unwrap_err().is_cancelled());
+    assert!(matches!(locker.lock("k").try_acquire().await, Err(Error::Refused { .. })));
+
+    finish.send(()).unwrap();
+    locker.lock("k").acquire_within(Duration::from_secs(20)).await?.release().await
 }
 
 fn start_server() -> Server {

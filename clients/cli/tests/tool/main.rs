@@ -36,6 +36,7 @@ mod removed_shards;
 mod renewals;
 mod secured;
 mod single_signals;
+mod slow_nodes;
 mod slow_servers;
 mod spellings;
 mod stale_leases;

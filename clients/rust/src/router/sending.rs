@@ -85,7 +85,7 @@ impl Router {
         let request = &self.requests[id];
         self.servers.refresh_slots_soon(server, &mut self.cx);
 
-        let delay = request.timer.timeout / SPARE_DELAY_DIVISOR;
+        let delay = request.timer.usual_timeout(&self.cx) / SPARE_DELAY_DIVISOR;
         self.servers[server].shared.open_spare(request, self.has_sessions, delay, &mut self.cx);
 
         if request.is_release_or_downgrade() {

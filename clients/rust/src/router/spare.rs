@@ -33,7 +33,7 @@ pub(super) fn grace_period_for(request: &Request, has_sessions: bool, cx: &Conte
     let renews_ordinary_lease = matches!(request.operation(), Ask::Renew { .. }) && !request.terms().session;
 
     if renews_ordinary_lease {
-        Some(request.timer.timeout / RENEWAL_GRACE_DIVISOR)
+        Some(request.timer.usual_timeout(cx) / RENEWAL_GRACE_DIVISOR)
     } else if has_sessions {
         // Only saving a lease is worth ending the sessions early.
         None

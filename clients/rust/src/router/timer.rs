@@ -42,6 +42,11 @@ impl Timer {
         timer
     }
 
+    /// The timeout by which a silent connection is replaced. A background renewal waits longer, but is no less urgent.
+    pub(super) fn usual_timeout(&self, cx: &Context) -> Duration {
+        self.timeout.min(cx.node_timeout)
+    }
+
     pub(super) fn deadline(&self) -> Moment {
         self.deadline
     }

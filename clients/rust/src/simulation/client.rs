@@ -13,7 +13,6 @@ use crate::router::Router;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 const TTL_MILLIS: Range<u64> = 300..3000;
-const HAND_OFF_TIME: Duration = Duration::from_millis(100);
 const MAX_NESTED_GUARDS: usize = 3;
 
 /// How a client uses the lock.
@@ -24,8 +23,6 @@ pub(super) enum Workload {
     Random,
     /// Waits without a timeout, holds for this long, and starts again at once.
     Steady { hold: Duration },
-    /// The same, but it pauses after each release, until a waiter has had time to ask all nodes.
-    Yielding { hold: Duration },
     /// Releases all guards, and acquires no more.
     Finish,
 }
@@ -252,7 +249,7 @@ impl Client {
         let max_millis = self.pick(&[20, 20, 2 * millis(self.terms.ttl)]);
 
         match self.workload {
-            Workload::Steady { hold } | Workload::Yielding { hold } => hold,
+            Workload::Steady { hold } => hold,
             Workload::Random | Workload::Finish => self.random_millis(1..max_millis),
         }
     }
@@ -290,10 +287,6 @@ impl Client {
                 self.lost += u64::from(!self.has_valid_guard(now));
                 self.guards.pop();
                 self.dispatcher.coordinator.release(lock, self.local_time(now));
-
-                if matches!(self.workload, Workload::Yielding { .. }) {
-                    self.next_action_at += nanos(HAND_OFF_TIME);
-                }
             }
             HolderAction::Renew => {
                 let ttl = self.random_millis(TTL_MILLIS);

@@ -115,6 +115,33 @@ fn three_spellings_of_the_nodes_cost_nothing() {
     }
 }
 
+/// Each client holds the lock for two node timeouts, and asks again at once.
+fn check_long_turns(nodes: usize, clients: usize, fault: Option<Fault>) {
+    for seed in seeds(1) {
+        let world = World::new(nodes, clients, Workload::Steady { hold: ms(100) }, EnabledFaults::NONE, seed);
+        let world = fault.into_iter().fold(world, |world, fault| world.with(ms(0), fault));
+        let history = world.run(ms(500) + ms(130) * clients as u32);
+
+        let case = format!("{nodes} nodes, {clients} clients, {fault:?}, seed {seed}: {history:?}");
+        assert!(history.violations.is_empty() && history.starved.is_empty(), "{case}");
+        assert!(history.most_turns_of_a_rival <= 2, "{case}");
+    }
+}
+
+#[test]
+fn a_waiter_sees_each_rival_get_at_most_two_long_turns() {
+    for (nodes, clients) in [(3, 2), (3, 4), (5, 2), (5, 4)] {
+        check_long_turns(nodes, clients, None);
+
+        for node in [0, 1, nodes - 1] {
+            check_long_turns(nodes, clients, Some(Fault::Die { node }));
+            check_long_turns(nodes, clients, Some(Fault::Distance { node, round_trip: ms(20) }));
+        }
+    }
+
+    check_long_turns(3, 50, None);
+}
+
 /// Three clients that hold the lock for half a second each, and one fault while two of them wait.
 fn with_one_fault(fault: Fault) -> History {
     let world = World::new(1, 3, Workload::Steady { hold: ms(500) }, EnabledFaults::NONE, 0);
@@ -153,9 +180,12 @@ fn a_waiter_that_vanishes_delays_the_queue_once() {
 #[test]
 fn a_holder_outlasts_a_forgotten_connection() {
     for seed in seeds(5) {
-        let world = World::new(1, 1, Workload::Steady { hold: ms(10_000) }, EnabledFaults::NONE, seed);
-        let history = world.with(ms(250), Fault::ForgetConnections).run(ms(10_000));
-        assert!(history.wins > 1 && history.lost == 0, "seed {seed}: {history:?}");
+        for nodes in [1, 3] {
+            let world =
+                World::new(nodes, 1, Workload::Steady { hold: ms(10_000) }, EnabledFaults::NONE, seed);
+            let history = world.with(ms(250), Fault::ForgetConnections).run(ms(10_000));
+            assert!(history.wins > 1 && history.lost == 0, "{nodes} nodes, seed {seed}: {history:?}");
+        }
     }
 }
 

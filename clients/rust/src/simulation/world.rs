@@ -160,9 +160,8 @@ impl World {
 
         self.heal();
         if is_random {
-            // This phase checks that each client gets the lock. So no client cancels its wait. And each client pauses after
-            // its release, because over several nodes an immediate new request can pass the waiters every time.
-            self.set_workload(Workload::Yielding { hold: Duration::from_millis(500) });
+            // This phase checks that each client gets the lock. So no client cancels its wait.
+            self.set_workload(Workload::Steady { hold: Duration::from_millis(500) });
         }
         self.run_for(length);
         self.record_totals();

@@ -19,4 +19,5 @@ mod readers;
 mod repeated_requests;
 mod runtimes;
 mod support;
+mod turns;
 mod waiting;

@@ -147,7 +147,7 @@ impl Acquisition {
     fn may_win_with_recovered_nodes(&self) -> bool {
         let State::Queued(wait) = &self.state else { return false };
 
-        // A reader that yields to a writer has had a majority all along. Another round would only cost it its position.
+        // A request that yields has had a majority all along. Another round would only cost it its position.
         if self.is_yielding() {
             return false;
         }

@@ -76,6 +76,7 @@ impl Acquisition {
 
         self.nodes[queue_node].at = At::Asked;
         self.send_wait(queue_node, cx);
+        self.has_yielded_in_vain = false;
 
         self.state = State::Queued(QueuedWait {
             node: queue_node,

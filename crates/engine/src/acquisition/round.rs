@@ -95,9 +95,9 @@ impl Acquisition {
 
     /// Ends the round if the votes so far decide it.
     pub(super) fn count_votes(&mut self, cx: &mut Context) -> Step {
-        // A reader must not use its majority to pass a waiting writer.
+        // A request that yields must not use its majority to pass a waiter.
         if self.votes.are_won()
-            && let Some(node) = self.node_where_writer_may_wait(cx)
+            && let Some(node) = self.node_to_yield_at(cx)
         {
             let has_refused = self.votes.get(node) == Some(&Vote::Refused);
             return if has_refused { self.handle_contention(cx) } else { None };
@@ -129,7 +129,7 @@ impl Acquisition {
 
         // Refusals from a minority don't count as contention. Otherwise the next request would queue behind them.
         let has_waited = self.nodes.iter().any(|standing| standing.has_queued);
-        if !has_waited {
+        if !has_waited || self.has_yielded_in_vain {
             self.met_others = false;
         }
 

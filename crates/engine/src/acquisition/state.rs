@@ -76,6 +76,15 @@ pub(super) struct RetryCounts {
     pub(super) short_timeouts: u32,
 }
 
+/// How a request lets the waiters go first.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Yielding {
+    /// How many of the first nodes may have waiters.
+    pub(super) nodes: usize,
+    /// When the request begins to accept any majority.
+    pub(super) until: Moment,
+}
+
 /// Nodes with a leftover lease that no majority has. Their queues don't move, so a request prefers any other queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StaleNodes {

@@ -82,6 +82,7 @@ impl Acquisition {
     pub(super) fn leave_queue_for_round(&mut self, cx: &mut Context) {
         let State::Queued(wait) = &self.state else { return };
 
+        self.has_yielded_in_vain = self.is_yielding();
         self.release_at(wait.node, cx);
         self.retries.lost_rounds = 0;
         self.begin_round(cx);

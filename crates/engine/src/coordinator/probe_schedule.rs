@@ -10,7 +10,7 @@
 //! | mode | used | interval while a lease is suspect | stale after |
 //! |---|---|---|---|
 //! | `LOCK.INFO` | usually | [`INTERVAL`] | [`INTERVAL`] |
-//! | quick check with `LOCK.INFO` | once, for a reader | [`SHORT_INTERVAL`] | [`SHORT_INTERVAL`] |
+//! | quick check with `LOCK.INFO` | once, for a request that yields | [`SHORT_INTERVAL`] | [`SHORT_INTERVAL`] |
 //! | trial acquisition and release | if the ACL denies `LOCK.INFO` | [`SHORT_INTERVAL`] | [`TRIAL_CONFIRMATION_TIME`] |
 
 use std::collections::BTreeSet;
@@ -21,6 +21,7 @@ use rustc_hash::FxHashMap;
 
 use super::stale_leases::Observations;
 use crate::acquisition::state::StaleNodes;
+use crate::acquisition::yielding::QUICK_CHECK_TIME;
 use crate::context::Context;
 use crate::events::LockId;
 use crate::question::{Ask, Question};
@@ -44,9 +45,6 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Trial acquisitions can't tell leases apart. They watch a suspect one for so long that a series of hand-offs rarely
 /// passes for one lease.
 const TRIAL_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
-
-/// The length of a [quick check](ProbeSchedule::start_quick_check).
-const QUICK_CHECK_TIME: Duration = Duration::from_millis(500);
 
 /// How long requests avoid a stale node. Without an end, they would never return to the common queue.
 const AVOID_FOR: Duration = Duration::from_secs(5);
@@ -72,7 +70,7 @@ struct Watch {
     method: ProbeMethod,
     /// Its key in [`ProbeSchedule::timers`].
     probe_at: Moment,
-    /// The end of the quick check, once a reader has asked for it.
+    /// The end of the quick check, once a request has asked for it.
     quick_check_until: Option<Moment>,
     /// What the waiters were last told.
     stale: StaleNodes,
@@ -107,8 +105,8 @@ impl ProbeSchedule {
         self.watches.get(keys).into_iter().flat_map(|watch| &watch.waiters).copied()
     }
 
-    /// Probes at once, and confirms suspect leases sooner. This is for a reader that has given up its majority because a
-    /// writer may be waiting. If that is only a stale lease, the reader should not lose much time.
+    /// Probes at once, and confirms suspect leases sooner. This is for a request that has given up its majority because
+    /// somebody may be waiting. If that is only a stale lease, the request should not lose much time.
     ///
     /// A watch gets only one quick check. Repeated ones would sooner or later take a slow hand-off for a stale lease.
     pub(super) fn start_quick_check(&mut self, keys: &Keys, now: Moment) {

@@ -183,7 +183,7 @@ impl Lock {
 
         if self.holds.count == 0 {
             self.fence = won.fence;
-            self.metrics.note_grant(cx.now);
+            self.lease.granted_at = cx.now;
             self.lease.at_most = won.started.after(terms.max_hold);
         } else if terms.upgrades {
             self.apply_upgrade(won, &acquisition, reliable_ttl);

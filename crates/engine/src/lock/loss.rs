@@ -48,7 +48,7 @@ impl Lock {
         }
 
         cx.report(Report::Lost { terms: self.terms.clone(), fence: self.fence, reason: reason.clone() });
-        self.metrics.stop_counting(&self.terms, cx);
+        self.metrics.stop_counting(&self.terms, self.lease.granted_at, cx);
         self.metrics.report_ending(Ending::of_loss(&reason, &self.terms), cx);
 
         // If one of several keys was taken, the others would stay locked for nothing.

@@ -19,6 +19,8 @@ pub(in crate::simulation) struct History {
     pub(in crate::simulation) longest_gap: Duration,
     /// The longest that a client waited for a grant.
     pub(in crate::simulation) longest_wait: Duration,
+    /// The most grants that one rival got while a client waited. Waits that had not ended count, too.
+    pub(in crate::simulation) most_turns_of_a_rival: u64,
     /// The number of grants to each client, and their sum.
     pub(in crate::simulation) turns: Vec<u64>,
     pub(in crate::simulation) wins: u64,
@@ -53,6 +55,8 @@ pub(super) struct Checker {
     /// Since when somebody has wanted the lock and nobody had it.
     gap_since: Option<Nanos>,
     granted_after_healing: HashSet<usize>,
+    /// By client: the number of grants to each client when it last got the lock itself.
+    turns_at_last_grant: Vec<Vec<u64>>,
 }
 
 impl Checker {
@@ -62,6 +66,7 @@ impl Checker {
             highest_tokens: vec![HighestTokens::default(); clients],
             gap_since: None,
             granted_after_healing: HashSet::new(),
+            turns_at_last_grant: vec![vec![0; clients]; clients],
         }
     }
 }
@@ -70,6 +75,7 @@ impl World {
     pub(super) fn on_grant(&mut self, id: usize, fence: u64) {
         self.history.wins += 1;
         self.history.turns[id] += 1;
+        self.count_turns_during_waits(id);
 
         let waited = Duration::from_nanos(self.now - self.clients[id].waiting_since);
         self.history.longest_wait = self.history.longest_wait.max(waited);
@@ -89,6 +95,17 @@ impl World {
         highest.any_mode = highest.any_mode.max(fence);
         if is_exclusive {
             highest.exclusive = highest.exclusive.max(fence);
+        }
+    }
+
+    /// Updates `most_turns_of_a_rival`. That assumes a steady workload, in which a client waits from one turn to the next.
+    fn count_turns_during_waits(&mut self, winner: usize) {
+        let history = &mut self.history;
+        self.checker.turns_at_last_grant[winner].clone_from(&history.turns);
+
+        for earlier_turns in &self.checker.turns_at_last_grant {
+            let turns = history.turns[winner] - earlier_turns[winner];
+            history.most_turns_of_a_rival = history.most_turns_of_a_rival.max(turns);
         }
     }
 

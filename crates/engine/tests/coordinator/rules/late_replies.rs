@@ -1,9 +1,9 @@
 //! The reply to a background renewal may arrive after its timeout.
 
 use redis::Value;
-use redislock_engine::{Coordinator, LossReason, State, Transmit};
+use redislock_engine::{Coordinator, LossReason, State, Terms, Transmit};
 
-use super::{exchange, grant, holder, terms, text};
+use super::{coordinator, exchange, grant, holder, terms, text};
 use crate::{at, error, ms};
 
 fn held_until(end: u64) -> State {
@@ -82,4 +82,27 @@ fn a_late_grant_from_one_of_three_nodes_extends_nothing() {
     coordinator.handle_replies(renewal, vec![Value::Int(7)], at(16_000));
 
     assert_eq!(coordinator.state(lock, at(16_000)), held_until(29_698));
+}
+
+#[test]
+fn with_three_nodes_a_background_renewal_waits_for_5_seconds_or_a_quarter_of_its_ttl() {
+    for (ttl, timeout) in [(600_000, 5000), (30_000, 5000), (6000, 1500), (1200, 300)] {
+        let mut coordinator = coordinator(3);
+        let call = coordinator.acquire(Terms::new("k", ms(ttl)), at(0));
+        exchange(&mut coordinator, 0, grant);
+        coordinator.accept(call, at(0));
+
+        coordinator.handle_timeout(at(ttl / 3));
+
+        let timeouts: Vec<_> = std::iter::from_fn(|| coordinator.poll_transmit()?.timeout()).collect();
+        assert_eq!(timeouts, [ms(timeout); 3], "with a TTL of {ttl} ms");
+    }
+}
+
+#[test]
+fn the_holders_own_renewal_keeps_the_node_timeout() {
+    let (mut coordinator, lock) = holder(3, terms());
+    coordinator.renew(lock, None, at(1000));
+
+    assert_eq!(coordinator.poll_transmit().unwrap().timeout(), Some(ms(500)));
 }
