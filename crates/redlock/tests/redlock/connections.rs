@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redislock_redlock::{Redlock, RedlockError};
-use redislock_testkit::{Proxy, Server, eventually, until_waiting, waiters};
+use redislock_testkit::{Proxy, Server, eventually, follow, until_waiting, waiters};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -155,4 +155,80 @@ async fn a_node_that_does_not_identify_itself_has_no_vote() {
 
     operator.run("ACL SETUSER app +info").assert_ok();
     assert!(redlock.try_acquire(KEY, TTL).await.unwrap().is_held());
+}
+
+/// For each connection to this port that sends TCP keepalives: the time until the next one, as Linux shows it.
+#[cfg(target_os = "linux")]
+fn keepalive_timers(port: u16) -> Vec<Duration> {
+    let timer_of = |line: &str| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let centiseconds = u64::from_str_radix(fields[5].strip_prefix("02:")?, 16).unwrap();
+
+        fields[2].ends_with(&format!(":{port:04X}")).then_some(ms(10 * centiseconds))
+    };
+
+    std::fs::read_to_string("/proc/net/tcp").unwrap().lines().skip(1).filter_map(timer_of).collect()
+}
+
+/// A firewall forgets a connection that stays silent, often after a minute.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn idle_connections_send_tcp_keepalives() {
+    let servers = start::<1>();
+    let redlock = redlock(&servers);
+    serve_waiters(&redlock, &servers[0], 1).await;
+
+    // The shared connection, and the one of the waiter.
+    eventually(PATIENCE, || {
+        let timers = keepalive_timers(servers[0].port());
+        timers.len() == 2 && timers.iter().all(|timer| *timer <= ms(15_000))
+    });
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_applications_own_keepalive_setting_stays() {
+    use redis::IntoConnectionInfo;
+    use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
+
+    let servers = start::<1>();
+    let settings = TcpSettings::default().set_keepalive(TcpKeepalive::new().with_time(TTL));
+    let address = servers[0].url().into_connection_info().unwrap().set_tcp_settings(settings);
+
+    let redlock = Redlock::with_node_timeout([address], PATIENCE).unwrap();
+    until_requests_have_run(&redlock).await;
+
+    eventually(PATIENCE, || keepalive_timers(servers[0].port()).iter().any(|timer| *timer > TTL / 2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn locks_and_waits_follow_an_address_that_has_moved_to_a_successor() {
+    let servers = start::<2>();
+    let [old, successor] = &servers;
+    let proxies = proxies(&servers[..1]);
+    let redlock = redlock_behind(&proxies, PATIENCE).await;
+    serve_waiters(&redlock, old, 2).await;
+
+    // The open connections stay with the old server.
+    proxies[0].retarget(successor.addr());
+    follow(old, successor);
+
+    let guard = redlock.try_acquire(KEY, TTL).await.unwrap();
+    assert!(holder(successor).is_some());
+    guard.release().await.unwrap();
+
+    serve_waiters(&redlock, successor, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_release_is_retried_at_a_node_that_stays_a_replica() {
+    let servers = start::<4>();
+    follow(&servers[0], &servers[3]);
+
+    let redlock = redlock(&servers[..3]);
+    redlock.try_acquire(KEY, TTL).await.unwrap().release().await.unwrap();
+    drop(redlock);
+
+    // A worker would run for as long as it retries a release.
+    until_background_tasks_end();
 }
