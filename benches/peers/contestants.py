@@ -7,6 +7,7 @@
   part of the queue was passed over.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
+- `turns NAME URLS WORKERS`: the same, but each holds the lock for a second. Only Rust needs it.
 - `hold NAME URLS LOCKS`: takes so many locks before its first answer, and keeps renewing them. Answers how many of
   them it still holds. It spreads the acquisitions over the variable `TAKING_SECONDS`, if that is set. Only Go and Java
   need it.

@@ -19,7 +19,7 @@ from figures import Table
 from memory import memory
 from replicas_cost import replicas_cost
 from servers import PACKAGES, Redis, Server, StartServer, distant_redis_server, etcd, postgres, redis_server
-from timing import alone, contended, holding, in_batches, kill_holders, many_workers, one_queue
+from timing import alone, contended, holding, in_batches, kill_holders, many_workers, one_queue, taking_turns
 
 from kit.paths import MODULE, ROOT
 
@@ -39,6 +39,7 @@ HELD_LOCKS = 100 if SMOKE else 10_000
 CONTENDING_WORKERS = 50
 CONTENDING_PHP_PROCESSES = 20
 REDLOCK_NODES = 3
+REDLOCK_WORKERS = 4
 GROWTH_SIZES = ["10", "100", "1000"]
 SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
 
@@ -146,6 +147,12 @@ def redlock() -> Table:
     }
 
 
+def redlock_turns() -> Table:
+    in_rust = [each for each in redlock_libraries(distant_redis_server) if each.language == "rust"]
+
+    return {"turns": taking_turns(in_rust, REDLOCK_WORKERS)}
+
+
 def signal_last(fault: signal.Signals, servers: list[Server]) -> None:
     assert isinstance(servers[-1], Redis)
     servers[-1].program.send_signal(fault)
@@ -196,6 +203,7 @@ TABLES = {
     "memory": Measurement(memory, []),
     "expiry": Measurement(expiry, ["valgrind"]),
     "redlock": Measurement(redlock, ["rust", "node", "delay"]),
+    "redlock-turns": Measurement(redlock_turns, ["rust", "delay"]),
     **{name: Measurement(partial(uncontended, name), [runtime_of(name)]) for name in LIBRARIES},
     **{f"{name}-workers": Measurement(partial(free_locks_of_workers, name), [runtime_of(name)]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),

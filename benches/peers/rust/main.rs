@@ -32,6 +32,8 @@ const WORK: Duration = Duration::from_millis(RETURN + 2);
 const STEP: Duration = Duration::from_millis(2);
 /// For how long a hot key is held.
 const HOT_WORK: Duration = Duration::from_millis(1);
+/// For how long a worker that takes turns holds the lock.
+const LONG_WORK: Duration = Duration::from_secs(1);
 /// How many locks each of many tasks takes in one batch.
 const LOCKS_PER_TASK: u64 = 20;
 
@@ -59,7 +61,8 @@ async fn serve() {
             "alone" => alone(&contestant, &mut orders).await,
             "many" => many(&contestant, number, &mut orders).await,
             "line" => line(&contestant, number, &mut orders).await,
-            "hot" => hot(&contestant, number, &mut orders).await,
+            "hot" => hot(&contestant, number, HOT_WORK, &mut orders).await,
+            "turns" => hot(&contestant, number, LONG_WORK, &mut orders).await,
             _ => panic!("unknown: {what}"),
         }
     };
@@ -139,7 +142,7 @@ async fn many(contestant: &Contestant, tasks: u64, orders: &mut Orders) {
 }
 
 /// Lets the workers contend, and answers how long each grant was waited for.
-async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
+async fn hot(contestant: &Contestant, workers: u64, work: Duration, orders: &mut Orders) {
     println!("[]");
     let Some((_, seconds)) = orders.next().await else { return };
     let end = Instant::now() + Duration::from_secs_f64(seconds);
@@ -156,7 +159,7 @@ async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
                 lock.acquire().await;
                 waits.push((Instant::now().min(end) - start).as_secs_f64() * 1e6);
 
-                sleep_exactly(HOT_WORK).await;
+                sleep_exactly(work).await;
                 lock.release().await;
             }
             waits
