@@ -4,15 +4,19 @@
 export TEST ?=
 SUITES := test test-all unit module integration rust-clients planted worlds valgrind python node java go php clients \
 	recipes monitoring containers operations script-tests switches partitions systemd
-# What `make test` leaves to `make test-all`: the long searches, and the tests on servers that need the most time.
-export SLOW := small_worlds:: simulation:: no_short_history the_work_grows_about_linearly whatever_the_network_does \
-	matrix:: distant_nodes:: passwords:: every_command:: long_cells:: careless:: no_command_harms full_memory::a_full_server \
-	full_memory::new_locks eviction_settles against_the_end_of_a_wait a_waiter_takes_at_most io_threads_survives \
-	deadlocks::every_request a_replica_does_not_grow under_redis_benchmark macquire::opposite_orders locks_are_defragmented \
-	holding::memory_does_not_grow bursts::all_tasks_are_granted restored_under_every_policy uncontended_locks_use_one_connection
+# What `make test` leaves to `make test-all`: the long searches, and the tests on servers that compute for seconds.
+SLOW_IN_CORE := small_worlds:: no_short_history no_random_history ten_thousand_histories the_work_grows_about_linearly \
+	whatever_the_network_does beside_any_burst
+SLOW_IN_MODULE := access::table:: differential:: every_command:: full_cluster:: full_memory:: io_threads:: long_cells:: \
+	waiting::contention:: waiting::races:: a_replica_does_not_grow a_waiter_takes_at_most binary_safe_in_the_aof \
+	deadlocks::every_request during_a_rehash eviction_settles leak_no_memory locks_are_defragmented \
+	macquire::opposite_orders restored_under_every_policy slot_migrations_under_load use_no_memory
+SLOW_IN_CLIENTS := simulation:: admission:: bursts::all_tasks careless:: distant_nodes:: matrix:: overlaps:: passwords:: \
+	cancelling_a_wait_does_not_release holding::memory_does_not_grow uncontended_locks_use_one_connection
+export SLOW := $(SLOW_IN_CORE) $(SLOW_IN_MODULE) $(SLOW_IN_CLIENTS)
 # How many Rust tests of one suite run at once on real servers. Those of `make test` compute for only a tenth of their time.
 THREADS = $$((2 * $$(nproc)))
-module rust-clients: THREADS = $$(($$(nproc) == 1 ? 8 : 16))
+module rust-clients: THREADS = $$(($$(nproc) == 1 ? 6 : 12))
 # The module that tests load in place of the debug build.
 MODULE ?=
 # With yes, the suites are repeated on further servers, libraries and platforms, and with the last release.

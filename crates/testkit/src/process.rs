@@ -13,39 +13,42 @@ use crate::wait::poll_until;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Spawns a child that the system kills when this process exits, even by a signal or an abort.
+/// Begins the command for a child that the system kills when this process exits, even by a signal or an abort. Add the
+/// program and its arguments, and pass it to [`spawn`].
+///
+/// `setpriv` sets the parent-death signal. With `pre_exec` instead, each start would fork the test process, whose memory
+/// and threads make that cost more than a typical test.
+pub(crate) fn dying_with_this_process() -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]);
+
+    // A SIGCONT to the tests' process group, as from `fg`, must not resume a server that a test has stopped.
+    command.process_group(0);
+
+    command
+}
+
+/// Spawns a child that ignores SIGXFSZ, so that exceeding the file size limit only fails its write.
 ///
 /// The parent-death signal is tied to the spawning thread, and test threads are short-lived. So one permanent thread
 /// spawns all children.
 pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
     static STARTER: OnceLock<Mutex<mpsc::Sender<Job>>> = OnceLock::new();
     let starter = STARTER.get_or_init(|| {
+        // SAFETY: ignoring a signal installs no handler. Children inherit the setting.
+        unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
+
         let (jobs, inbox) = mpsc::channel::<Job>();
         std::thread::spawn(move || inbox.into_iter().for_each(|job| job()));
         Mutex::new(jobs)
     });
-    if cfg!(target_os = "linux") {
-        // A SIGCONT to the tests' process group, as from `fg`, must not resume a server that a test has stopped.
-        command.process_group(0);
 
-        // SAFETY: prctl and signal are async-signal-safe, touch no memory of ours, and the closure does nothing else.
-        unsafe { command.pre_exec(prepare) };
-    }
     let (answer, child) = mpsc::channel();
     let job = Box::new(move || {
         let _ = answer.send(command.spawn());
     });
     starter.lock().expect("the starter is sound").send(job).expect("the starter lives");
     child.recv().expect("the starter answers")
-}
-
-/// Sets the parent-death signal. Also ignores SIGXFSZ, so that exceeding the file size limit only fails the write.
-fn prepare() -> io::Result<()> {
-    // SAFETY: ignoring a signal installs no handler.
-    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
-    #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    Ok(())
 }
 
 /// A child process and its cached exit status. Dropping it kills the process, and on Linux also all that it has forked.
