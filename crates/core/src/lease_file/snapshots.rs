@@ -1,5 +1,6 @@
 //! Which leases a dump may contain. If one of them ends, only its entry keeps a start from bringing it back.
 //!
+//! A *snapshot* is any copy that the server makes of its data. The *dump* is the saved one that the next start would load.
 //! No event says which snapshot becomes the dump: a child may fail, or write an AOF or a full sync. So the file tracks two
 //! snapshots: the dump, and the last snapshot that has begun. Each new snapshot replaces one of them.
 
@@ -72,7 +73,7 @@ impl Snapshots {
         self.last.snapshot
     }
 
-    /// Another snapshot begins.
+    /// Another snapshot begins. `outcome` says what has become of the previous one.
     pub(super) fn begin(&mut self, snapshot: Snapshot, outcome: LastSnapshot) {
         if outcome != LastSnapshot::NotSaved {
             self.dump.snapshot = self.last.snapshot;
@@ -80,7 +81,8 @@ impl Snapshots {
         self.last.snapshot = snapshot;
     }
 
-    /// The snapshot that has just begun contains none of the leases that have ended.
+    /// Notes that the snapshot that has just begun contains none of the leases that have ended. `outcome` is that of the
+    /// previous snapshot, as in [`begin`](Self::begin).
     pub(super) fn exclude_ended(&mut self, outcome: LastSnapshot) {
         match outcome {
             LastSnapshot::Saved => self.dump.set_number(self.last.number),
