@@ -46,6 +46,7 @@ for_test() {
     has redis-cli && has redis-benchmark || echo redis-tools
     has ps || echo procps
     has openssl || echo openssl
+    has setpriv || echo util-linux
 }
 
 for_lint() {

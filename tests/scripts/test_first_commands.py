@@ -11,7 +11,7 @@ import pytest
 
 from kit.paths import ROOT, server_program
 
-BASICS = "bash cut dirname echo env grep ln mkdir paste realpath rm sed sort xargs"
+BASICS = "bash cut dirname echo env grep ln mkdir paste realpath rm sed setpriv sort xargs"
 
 
 class Machine:
