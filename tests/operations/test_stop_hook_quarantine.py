@@ -187,7 +187,7 @@ async def test_an_upgrade_without_replicas_and_the_way_back_begin_no_quarantine(
 @pytest.mark.on_every_server
 @pytest.mark.parametrize("is_permitted", [True, False], ids=["hook_ends_quarantine", "quarantine_runs"])
 async def test_a_job_keeps_its_lock_through_an_upgrade_with_default_settings(site: Site, is_permitted: bool) -> None:
-    """The changelog's step: upgrade the replicas first, and then hand the primary's role over with the stop hook."""
+    """The manual's rolling restart: the replicas first, and then the primary, whose role the stop hook hands over."""
     group = SentinelGroup(site, str(LAST_MODULE))
     await group.start()
     if is_permitted:
