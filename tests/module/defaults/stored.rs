@@ -120,9 +120,19 @@ fn a_file_of_format_2_opens_whole() {
 
 #[test]
 fn the_file_of_0_11_0_opens_whole() {
+    assert_opens_whole("0.11.0/leases");
+}
+
+#[test]
+fn the_file_of_0_12_0_opens_whole() {
+    assert_opens_whole("0.12.0/leases");
+}
+
+/// Asserts that each server recovers all leases of a release's stored lease file.
+fn assert_opens_whole(file: &str) {
     on_every_server(|version| {
         let server = stopped(Server::builder(version));
-        fs::write(server.lease_file(), fs::read(stored("0.11.0/leases")).unwrap()).unwrap();
+        fs::write(server.lease_file(), fs::read(stored(file)).unwrap()).unwrap();
         server.restart();
 
         // The second start reads what the first one has made of that file.
