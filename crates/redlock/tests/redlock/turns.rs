@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redislock_redlock::{Redlock, RedlockError, RedlockGuard};
 use redislock_testkit::{Server, cmd, eventually, until_waiting};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::support::*;
 
@@ -136,6 +136,38 @@ async fn a_node_that_hangs_does_not_use_up_a_short_wait() {
     drop(guard);
 
     assert!(redlock.acquire(KEY, TTL, ms(500)).await.unwrap().is_held());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_lone_worker_does_not_await_a_later_node() {
+    let servers = start::<3>();
+    let (redlock, guard) = long_turn(&servers).await;
+
+    servers[2].stop_signal();
+    drop(guard);
+
+    let before_the_node_counts_as_down = NODE_TIMEOUT - LONG_TURN;
+    let again = timeout(before_the_node_counts_as_down, redlock.acquire(KEY, TTL, Duration::MAX)).await;
+
+    assert!(again.expect("it has awaited the last node").unwrap().is_held());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_first_node_that_replies_last_is_awaited_wherever_it_is_listed() {
+    let servers = start::<3>();
+    let mut proxies = proxies(&servers);
+    proxies.reverse();
+
+    let redlock = redlock_behind(&proxies, NODE_TIMEOUT).await;
+    let guard = redlock.acquire(KEY, TTL, PATIENCE).await.unwrap();
+    until_requests_have_run(&redlock).await;
+    sleep(LONG_TURN).await;
+    queue_slow_waiter(&servers[0]);
+
+    proxies[2].delay_replies(ms(200));
+    drop(guard);
+
+    assert_queues(&redlock, &servers[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
