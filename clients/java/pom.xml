@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>redislock</groupId>
   <artifactId>redislock-parent</artifactId>
-  <version>0.12.0</version>
+  <version>0.13.0</version>
   <packaging>pom</packaging>
   <name>redislock for Java</name>
   <description>Distributed locks in a Redis or Valkey server that loads the redislock module</description>

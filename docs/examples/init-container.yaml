@@ -2,7 +2,7 @@
 # "Init containers" in docs/containers.md says how to build the init container's image.
 initContainers:
   - name: module
-    image: redislock-modules:0.12.0 # in your registry
+    image: redislock-modules:0.13.0 # in your registry
     command: [cp, /usr/lib/redislock/glibc/libredislock.so, /modules/] # for an Alpine server: .../musl/...
     volumeMounts:
       - {name: modules, mountPath: /modules}

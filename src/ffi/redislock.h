@@ -10,7 +10,7 @@
 #define REDISLOCK_MODULE "lock"
 
 /* The version, as MODULE LIST shows it: major * 10000 + minor * 100 + patch. */
-#define REDISLOCK_VERSION 1200
+#define REDISLOCK_VERSION 1300
 
 /* The data type, as TYPE shows it: nine characters, as Redis asks for. */
 #define REDISLOCK_TYPE "redislock"

@@ -69,7 +69,7 @@
     <dependency>
       <groupId>redislock</groupId>
       <artifactId>redislock-spring</artifactId>
-      <version>0.12.0</version>
+      <version>0.13.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.integration</groupId>

@@ -11,7 +11,7 @@ commonConfiguration: |-
 master: &module
   initContainers:
     - name: module
-      image: registry.example.com/redislock-modules:0.12.0
+      image: registry.example.com/redislock-modules:0.13.0
       command: [cp, /usr/lib/redislock/glibc/libredislock.so, /modules/]
       volumeMounts: [{name: modules, mountPath: /modules}]
   extraVolumes: [{name: modules, emptyDir: {}}]

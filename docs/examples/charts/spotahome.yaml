@@ -10,7 +10,7 @@ spec:
     customConfig: [down-after-milliseconds 5000, failover-timeout 4000, parallel-syncs 2]
   redis:
     replicas: 3 # This number includes the primary.
-    image: registry.example.com/redislock:0.12.0
+    image: registry.example.com/redislock:0.13.0
     # Don't put the module's settings into customConfig. The operator sends those only after a server has started.
     command: [
       redis-server, /redis/redis.conf,

@@ -3,7 +3,7 @@
 image:
   registry: registry.example.com
   repository: redislock # built with SERVER=valkey/valkey:9
-  tag: 0.12.0
+  tag: 0.13.0
 valkeyConfig: |
   loadmodule /usr/lib/redis/modules/libredislock.so quarantine yes quarantine-time 30000
   # Only for a new installation! This erases existing data: see "Existing servers" in docs/setup.md.
