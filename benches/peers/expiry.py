@@ -3,8 +3,8 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
-from statistics import median
 from typing import NamedTuple
 
 from commands import KEY, OWNER, Command, at_key
@@ -12,14 +12,17 @@ from cores import CORES, SERVER_CORES, on
 from effort import SMOKE, repeats
 from figures import Table
 from memory import replies_to
-from sampling import in_turns
+from sampling import in_turns, typical
 from server_cost import CALLGRIND_WITH_CRON, Meter, meter
 
 from kit.paths import MODULE
+from kit.resp import encode
 
 TIMED_KEYS = 20_000 if SMOKE else 200_000
 COUNTED_KEYS = TIMED_KEYS // 10
 TTL_MS = 200
+# The keys are gone within a second, and the rate of one such run can be twice that of the next.
+RUNS = repeats(40)
 
 
 class Case(NamedTuple):
@@ -38,15 +41,21 @@ CASES = {
 
 def expiry() -> Table:
     rates: dict[str, list[float]] = {name: [] for name in CASES}
-    for name in in_turns(list(CASES), repeats(5)):
+    for name in in_turns(list(CASES), RUNS):
         rates[name].append(gets_per_second(CASES[name]))
 
     return {
         "expiry": {
-            name: {"instructions": round(instructions(case)), "GETs": round(median(rates[name]))}
+            name: {"instructions": round(instructions(case)), "GETs": round(typical(rates[name]))}
             for name, case in CASES.items()
         }
     }
+
+
+@cache
+def pipeline_that_creates(case: Case, count: int) -> bytes:
+    """Encoding it takes longer than a run, so all runs share it."""
+    return b"".join(encode(*at_key(case.create, number)) for number in range(count))
 
 
 @contextmanager
@@ -54,7 +63,10 @@ def with_overdue_keys(case: Case, count: int, wrapper: Sequence[str]) -> Iterato
     """A server whose keys are all past their TTL. It deletes them after `DEBUG SET-ACTIVE-EXPIRE 1`."""
     with meter(case.module, ["--enable-debug-command", "yes", *case.options], wrapper) as server:
         server.connection.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
-        list(replies_to(server.connection, [at_key(case.create, number) for number in range(count)]))
+        server.connection.socket.sendall(pipeline_that_creates(case, count))
+        for _ in range(count):
+            server.connection.read()
+
         time.sleep(2 * TTL_MS / 1000)
 
         if server.connection.call("DBSIZE") != count:
