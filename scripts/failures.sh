@@ -11,7 +11,7 @@ awk '
     }
 
     # test-all.sh puts the name of its part before each line.
-    { sub(/^(rust|languages|operations|builds|servers|variants|libraries|platforms): /, "") }
+    { sub(/^(rust|python_library|languages|operations|builds|servers|variants|libraries|platforms): /, "") }
 
     /^ *$/ { next }
 
