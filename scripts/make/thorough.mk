@@ -35,10 +35,10 @@ proof:
 variants:
 	scripts/variants.sh $(WORKSPACE)
 
-# Let the history checker of `make faults` find the seeded bugs of `make variants`.
+# Let the history checker of `make faults` find the seeded bugs of `make variants`, and check groups with two releases.
 .PHONY: planted
 planted: debug
-	@$(ON_SERVERS) $(RUST_SUITE) --test faults -- --include-ignored $(or $(TEST),planted::) --skip=worlds:: --skip=new_seeds
+	@$(ON_SERVERS) $(RUST_SUITE) --test faults -- --include-ignored $(or $(TEST),planted:: mixed::) --skip=worlds:: --skip=new_seeds
 	@$(REQUIRE_A_TEST)
 
 # Let that suite find a planted fault in each of the nine rules.
